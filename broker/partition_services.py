@@ -23,6 +23,7 @@ from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.monitor import Monitor
 from walrusmq.broker.partitions.partition_sizes import led_segments, total_replica_size
+from walrusmq.broker.partitions.point_keeper import PointKeeper
 from walrusmq.broker.partitions.rebalancing import Rebalancing
 from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
@@ -92,8 +93,17 @@ class PartitionServices:
         )
 
         deletions = DeletionLog(parts.image, parts.settings)
+        self.points = PointKeeper(parts, self.led, store)
         self.retention = Retention(
-            parts.clock, parts.proposer, self.led, self.rollovers, parts.metrics, parts.slicer, deletions
+            clock=parts.clock,
+            proposer=parts.proposer,
+            led=self.led,
+            rollovers=self.rollovers,
+            metrics=parts.metrics,
+            slicer=parts.slicer,
+            deletions=deletions,
+            image=parts.image,
+            points=self.points,
         )
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(

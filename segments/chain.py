@@ -4,7 +4,7 @@ Lookups bisect over the chain's metadata, so a long chain hardly slows them.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Container, Sequence
 from itertools import accumulate
 
 from walrusmq.runtime.timing.clocks import is_ahead, is_dated
@@ -77,12 +77,13 @@ class Chain:
         self._logs[segment.id] = log
         self._record_change()
 
-    def drop_below(self, offset: int) -> list[SealedSegment]:
-        """Remove the segments that end at or before `offset`, and return their metadata."""
+    def drop_below(self, offset: int, kept_ids: Container[int] = ()) -> list[SealedSegment]:
+        """Remove the segments that end at or before `offset`, except for `kept_ids`, and return their metadata."""
         count = bisect_right(self.sealed, offset, key=lambda segment: segment.end_offset)
-        dropped = self.sealed[:count]
-        del self.sealed[:count]
-        del self._first_offsets[:count]
+        dropped = [segment for segment in self.sealed[:count] if segment.id not in kept_ids]
+        kept = [segment for segment in self.sealed[:count] if segment.id in kept_ids]
+        self.sealed[:count] = kept
+        self._first_offsets[:count] = [segment.first_offset for segment in kept]
         for segment in dropped:
             self._let_go(segment.id)
         self._record_change()

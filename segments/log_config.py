@@ -68,6 +68,8 @@ class LogConfig:
     """The age at which sealed segments are removed. Negative means never, as when `cleanup.policy` lacks delete."""
     retention_bytes: int = -1
     """The size of a partition above which its oldest sealed segments are removed. Negative means no limit."""
+    is_hidden: bool = False
+    """Whether the topic is deleted, and only kept for a restore. It takes nothing but the ends of open transactions."""
     is_mirror: bool = False
     """Whether only ``walrusmq copy`` may append."""
     ages_by_timestamp: bool = False

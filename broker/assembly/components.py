@@ -133,6 +133,7 @@ def build_services(
         appends=store.appends,
         fetches=Fetches(parts.settings.max_incremental_fetch_session_cache_slots),
         requested_rollovers=partitions.requested_rollovers,
+        points=partitions.points,
         producer_ids=coordinators.producer_ids,
         groups=coordinators.groups,
         transactions=coordinators.transactions,

@@ -9,6 +9,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heappush, heappushpop
+from itertools import islice
 
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.groups.members import GroupsMemory, bytes_of_group
@@ -32,6 +33,9 @@ REMOVALS_PER_BATCH = 200
 EXPIRY_LINES = 20
 #: How many idle groups are chosen for removal at once. Sorting them takes a few milliseconds.
 MAX_CHOSEN = 5_000
+#: How long an offset of a restored topic waits for a gap between its group's own commits, which it mustn't overwrite.
+MOVE_PAUSE_S = 0.01
+MAX_MOVE_PAUSES = 100
 REMOVED_IDLE = "removed the offsets of group %s, which was idle for over a week: max.groups.bytes is short"
 
 
@@ -177,7 +181,7 @@ class CommittedOffsets:
         return chosen.items()
 
     def sweep(self, shards: Iterable[GroupShard]) -> None:
-        """Hide the offsets of deleted topics now, and remove them in the background."""
+        """Hide the offsets of deleted topics now, and remove them in the background, or rename them."""
         for shard in shards:
             if shard.offsets:
                 shard.may_be_stale = True
@@ -190,10 +194,37 @@ class CommittedOffsets:
         try:
             while self._to_sweep:
                 shard, _ = self._to_sweep.popitem()
+                shard.has_strays = False
+                async for group_id in self._slicer.each(list(shard.offsets)):
+                    await self._move_strays(shard, group_id)
                 await self._remove_old(shard, map(shard.pop_stale_offsets, list(shard.offsets)))
-                shard.may_be_stale = shard in self._to_sweep
+                shard.may_be_stale = shard in self._to_sweep or shard.has_strays
         finally:
             self._is_sweeping = False
+
+    async def _move_strays(self, shard: GroupShard, group_id: str) -> None:
+        """Store offsets under their topics' present names. Readers find one that can't move where it is."""
+        pauses = 0
+        last: dict[TopicPartition, CommittedOffset] = {}
+        while self._shards.is_current(shard) and pauses < MAX_MOVE_PAUSES:
+            pending = shard.pending.of(group_id)
+            strays = (stray for stray in shard.find_strays(group_id).items() if stray[0] not in pending)
+            batch = dict(islice(strays, REMOVALS_PER_BATCH))
+            if not batch or batch == last:
+                return
+            if shard.is_committing(group_id):
+                pauses += 1
+                await asyncio.sleep(MOVE_PAUSE_S)
+                continue
+
+            to = self._waiting(shard)
+            shard.commit(group_id, batch, None, to)
+            self._shards.act(shard)
+            if (error := await to.wait()) is not None:
+                logger.warning("the offsets of group %s keep their topic's old name: %s", shortened(group_id), error)
+                return
+            last = batch
+            await self._slicer.next()
 
     async def _remove_old(self, shard: GroupShard, by_group: Iterator[Iterable[Removal]]) -> Counter[str]:
         """Store these removals, skipping entries that have changed, and count them by group. Failures are logged."""

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.share_store import ShareStore
     from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
     from walrusmq.broker.handlers.records.referral_backoff import Referrals
+    from walrusmq.broker.partitions.point_keeper import PointKeeper
     from walrusmq.broker.replication.followed_partitions import FollowedPartitions
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import FastPath
@@ -171,6 +172,7 @@ class Services:
     appends: AppendQueue
     fetches: Fetches
     requested_rollovers: RequestedRollovers
+    points: PointKeeper
 
     producer_ids: ProducerIds
     groups: OnDemand[GroupCoordinator]

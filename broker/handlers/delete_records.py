@@ -108,6 +108,7 @@ async def _move(node: Services, until_s: float, move: _Move) -> int:
         await _make_durable(partition, offset)
 
         command = MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
+        command.point_ms = node.points.point_ms(node.image.existing_topic(partition.topic_id))
         await propose_with_retries(
             node.proposer.propose,
             lambda: command,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, DELETE, DESCRIBE, TOPIC, in_handler
 from walrusmq.broker.handlers.steps.audit import audit
-from walrusmq.broker.metadata.commands import DeleteTopic
+from walrusmq.broker.metadata.commands import DeleteTopic, HideTopic
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
@@ -38,6 +38,11 @@ FIRST_VERSION_WITH_DISABLED = 3
 @handles(DeleteTopicsRequest, needs=in_handler("DELETE on each topic, or on the cluster"))
 async def delete_topics(request: DeleteTopicsRequest, context: Context) -> DeleteTopicsResponse:
     """Handle each topic independently, so that one failure doesn't affect the others."""
+    if request.undo is not None:
+        from walrusmq.broker.handlers.steps.undo import answer
+
+        return DeleteTopicsResponse(undo=await answer(request.undo, request.timeout_ms, context))
+
     if context.api_version >= FIRST_VERSION_WITH_IDS:
         requested = request.topics
     else:
@@ -61,7 +66,7 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
         )
 
     deletable = [result for result in results if not result.error_code]
-    commands = [DeleteTopic(topic_id=result.topic_id) for result in deletable]
+    commands = [_command(result.topic_id, context) async for result in context.slicer.each(deletable)]
     outcomes = await propose_each(context.node.proposer.propose, commands, request.timeout_ms, context.slicer)
     await context.node.proposer.others_have_applied()
 
@@ -73,6 +78,13 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
             result.error_code = outcome.code
             result.error_message = str(outcome)
     return DeleteTopicsResponse(responses=results)
+
+
+def _command(topic_id: bytes, context: Context) -> DeleteTopic | HideTopic:
+    topic = context.node.image.topic(topic_id)
+    if topic is not None and (point_ms := context.node.points.point_ms(topic)):
+        return HideTopic(topic_id=topic_id, deleted_ms=point_ms)
+    return DeleteTopic(topic_id=topic_id)
 
 
 def _plan(requested: list[DeleteTopicState], image: ClusterImage) -> Iterator[DeletableTopicResult]:
@@ -146,7 +158,7 @@ def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:
 
 def _by_name(name: str, count: int, ids: Counter[bytes], image: ClusterImage) -> DeletableTopicResult:
     """Return the result for a topic name. If the request also has the topic's id, remove that from ``ids``."""
-    topic = image.topics_by_name.get(name)
+    topic = image.topic(name)
     if count > 1:
         return _build_failure(name, ZERO_UUID, InvalidRequest("Duplicate topic name."))
     if topic is None:
@@ -163,7 +175,7 @@ def _unknown_topic_error(name: str) -> KafkaError:
 
 
 def _by_id(topic_id: bytes, count: int, image: ClusterImage) -> DeletableTopicResult:
-    topic = image.topics.get(topic_id)
+    topic = image.topic(topic_id)
     if count > 1:
         return _build_failure(None, topic_id, InvalidRequest("Duplicate topic id."))
     if topic is None:

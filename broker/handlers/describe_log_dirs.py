@@ -43,7 +43,7 @@ def _space(node: Services) -> DiskSpace:
 async def _list_wanted_partitions(request: DescribeLogDirsRequest, context: Context) -> dict[str, Iterable[int]]:
     """The requested partitions, without duplicates."""
     if request.topics is None:
-        return {topic.name: range(len(topic.partitions)) for topic in context.node.image.topics.values()}
+        return {topic.name: range(len(topic.partitions)) for topic in context.node.image.visible_topics()}
     found: dict[str, dict[int, None]] = {}
     async for topic in context.slicer.each(request.topics):
         found.setdefault(topic.topic, {}).update(dict.fromkeys(topic.partitions))

@@ -69,7 +69,7 @@ async def _all_of(states: States, context: Context) -> list[DescribeShareGroupOf
     """List every partition that has a state, as if the request had named it."""
     return [
         DescribeShareGroupOffsetsRequestTopic(topic_name=topic.name, partitions=sorted(states[topic.id]))
-        async for topic in context.slicer.each(map(context.node.image.topics.get, states))
+        async for topic in context.slicer.each(map(context.node.image.topic, states))
         if topic is not None and context.access.allows(DESCRIBE, TOPIC, topic.name)
     ]
 

@@ -34,7 +34,7 @@ async def describe_topic_partitions(
 ) -> DescribeTopicPartitionsResponse:
     """Describe topics in the order of their names, starting at the cursor, until the page is full."""
     image = context.node.image
-    names = sorted({topic.name for topic in request.topics} if request.topics else image.topics_by_name)
+    names = sorted({topic.name for topic in request.topics or image.visible_topics()})
     refusal = _refusal(request, names)
     if refusal is not ErrorCode.NONE:
         refused = [

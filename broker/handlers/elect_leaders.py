@@ -62,7 +62,7 @@ async def elect_leaders(request: ElectLeadersRequest, context: Context) -> Elect
 
 def _list_requested_partitions(request: ElectLeadersRequest, image: ClusterImage) -> Iterator[tuple[str, int]]:
     if request.topic_partitions is None:
-        return ((topic.name, index) for topic in list(image.topics.values()) for index in range(len(topic.partitions)))
+        return ((topic.name, index) for topic in image.visible_topics() for index in range(len(topic.partitions)))
     return ((topic.topic, index) for topic in request.topic_partitions for index in topic.partitions)
 
 

@@ -46,5 +46,5 @@ def _resources(requested: set[int], image: ClusterImage) -> Iterator[ConfigResou
         for node_id in list(image.nodes):
             yield ConfigResource(resource_name=str(node_id), resource_type=ResourceType.BROKER)
     if ResourceType.TOPIC in requested:
-        for name in list(image.topics_by_name):
-            yield ConfigResource(resource_name=name, resource_type=ResourceType.TOPIC)
+        for topic in image.visible_topics():
+            yield ConfigResource(resource_name=topic.name, resource_type=ResourceType.TOPIC)

@@ -33,7 +33,7 @@ def _list_requested_partitions(
     request: ListPartitionReassignmentsRequest, image: ClusterImage
 ) -> Iterator[tuple[str, int, PartitionImage | None]]:
     if request.topics is None:
-        for known_topic in list(image.topics.values()):
+        for known_topic in image.visible_topics():
             yield from ((known_topic.name, index, partition) for index, partition in enumerate(known_topic.partitions))
     for requested in request.topics or ():
         topic = image.topics_by_name.get(requested.name)

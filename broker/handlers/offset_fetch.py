@@ -147,7 +147,7 @@ async def _requested_partitions(requested: OffsetFetchRequestGroup, context: Con
         return None
     keys = set()
     async for topic in context.slicer.each(requested.topics):
-        known = context.node.image.topics.get(topic.topic_id)
+        known = context.node.image.topic(topic.topic_id)
         async for index in context.slicer.each(topic.partition_indexes):
             keys.add((topic.name if known is None else known.name, index))
     return keys
@@ -178,7 +178,7 @@ async def _topic_response(
     name = requested.name
     error_code = ErrorCode.NONE
     if context.api_version >= FIRST_VERSION_WITH_IDS:
-        topic = context.node.image.topics.get(requested.topic_id)
+        topic = context.node.image.topic(requested.topic_id)
         if topic is None:
             offsets = {}
             error_code = ErrorCode.UNKNOWN_TOPIC_ID

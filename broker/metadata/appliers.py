@@ -54,6 +54,12 @@ from walrusmq.broker.metadata.refusals import (
     NodeNotRegistered,
     NodeRemoved,
 )
+from walrusmq.broker.metadata.restore_appliers import (
+    RESTORE_APPLIERS,
+    forget_hidden,
+    mark_lowered,
+    mark_lowered_defaults,
+)
 from walrusmq.broker.metadata.segment_appliers import SEGMENT_APPLIERS
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, advance_claim
 from walrusmq.broker.metadata.users import USER_APPLIERS
@@ -65,6 +71,7 @@ from walrusmq.protocol.errors import (
     OffsetOutOfRange,
     PolicyViolation,
     TopicAlreadyExists,
+    UnknownTopicId,
     UnknownTopicOrPartition,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
@@ -336,10 +343,15 @@ def _count_partitions(image: ImageState, added: list[PartitionImage]) -> None:
 
 def _delete_topic(image: ImageState, index: int, command: DeleteTopic) -> TopicImage:
     topic = image.existing_topic(command.topic_id)
+    if topic.deleted_ms != command.deleted_ms:
+        raise UnknownTopicId(f"the topic with id {topic.id.hex()} was deleted or restored meanwhile")
     del image.topics[topic.id]
     del image.topics_by_name[topic.name]
 
-    image.first_epochs.remember_epochs(topic)
+    if topic.is_hidden:
+        forget_hidden(image, topic)
+    else:
+        image.first_epochs.remember_epochs(topic)
     image.deleted_topics[topic.id] = None
     if len(image.deleted_topics) > MAX_DELETED_TOPICS:
         del image.deleted_topics[next(iter(image.deleted_topics))]
@@ -352,16 +364,20 @@ def _delete_topic(image: ImageState, index: int, command: DeleteTopic) -> TopicI
 
 def _set_configs(image: ImageState, index: int, command: SetConfigs) -> None:
     if command.resource_type == ResourceType.TOPIC:
-        topic = image.topics_by_name.get(command.name)
+        topic = image.topic(command.name)
         if topic is None:
             raise UnknownTopicOrPartition(f"The topic '{command.name}' does not exist.")
         topic.configs = _merge_configs(topic.configs, command.configs)
+        if command.lowers_retention:
+            mark_lowered([topic], index)
     elif command.resource_type == ResourceType.BROKER:
         configs = _merge_configs(image.node_configs.get(command.name, {}), command.configs)
         image.node_configs[command.name] = configs
         if not configs:
             del image.node_configs[command.name]
         update_contenders(image, command)
+        if command.lowers_retention:
+            mark_lowered_defaults(image, index, [config.name for config in command.configs])
     elif command.resource_type == ResourceType.GROUP and image.supports(Feature.GROUP_CONFIGS):
         _set_named_configs(image.group_configs, command, MAX_GROUPS_WITH_CONFIGS, "groups")
     elif command.resource_type == ResourceType.CLIENT_METRICS and image.supports(Feature.GROUP_CONFIGS):
@@ -458,6 +474,7 @@ def _merge_configs(configs: dict[str, str], changes: list[NamedValue]) -> dict[s
 APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     **SEGMENT_APPLIERS,
     **USER_APPLIERS,
+    **RESTORE_APPLIERS,
     RegisterNode: _register_node,
     UnregisterNode: _unregister_node,
     CreateTopic: _create_topic,

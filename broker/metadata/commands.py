@@ -23,7 +23,7 @@ from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 11
+FEATURE_LEVEL = 12
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
 AUTO_REPLICAS = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
@@ -224,11 +224,41 @@ class CreateTopic:
     """See `PartitionImage.is_automatic`."""
 
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class DeleteTopic:
-    """Delete a topic, with its partitions and configs."""
+    """Delete a topic for good, with its partitions and configs."""
 
     topic_id: bytes = field(Uuid, "0+")
+    deleted_ms: int = field(Int64, "1+")
+    """It must equal `TopicImage.deleted_ms`. So the end of a restore point can't delete a topic that is back."""
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class HideTopic:
+    """Delete a topic for clients, and keep it as a restore point."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    deleted_ms: int = field(Int64, "0+")
+
+
+@declared_struct
+class RestoredStart:
+    """The first offset of one of a partition's restore points."""
+
+    partition: int = field(Int32, "0+")
+    offset: int = field(Int64, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class RestoreTopic:
+    """Show a hidden topic again under this name, and move log starts back."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    name: str = field(String, "0+")
+    deleted_ms: int = field(Int64, "0+")
+    """It must equal `TopicImage.deleted_ms`."""
+    starts: list[RestoredStart] = field(Array(RestoredStart), "0+")
+    restored_ms: int = field(Int64, "0+")
 
 
 @message(api_key=None, kind="data", versions="0-3", flexible="0+")
@@ -292,24 +322,35 @@ class RolloverSegment:
         return bool(self.confirmed_by) and not self.members and self.end_offset > self.first_offset
 
 
-@message(api_key=None, kind="data", versions="0-1", flexible="0+")
+@message(api_key=None, kind="data", versions="0-2", flexible="0+")
 class MoveLogStart:
-    """Delete the entries below an offset, and the sealed segments that lie entirely below it."""
+    """Delete the entries below an offset, and the sealed segments before it that no restore point needs."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
     log_start_offset: int = field(Int64, "0+")
     open_segment_id: int = field(Int32, "1+")
     """Unless it is 0, the command is refused once this segment is sealed. Its end may then lie before the offset."""
+    point_ms: int = field(Int64, "2+")
+    """Unless it is 0, the deletion leaves a restore point with this time."""
+    is_retention: bool = field(Bool, "2+")
+    retention_ms: int = field(Int64, "2+", default=-1)
+    """Whether a lowered retention leaves that point, and its limit."""
+    ended_points: list[int] = field(Array(Int64), "2+")
+    """The first offsets of the restore points that end."""
+    restored_ms: int = field(Int64, "2+", default=-1, ignorable=True)
+    """Unless it is -1, it must equal `TopicImage.restored_ms`: no restore has happened since the decision."""
 
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class SetConfigs:
     """Set configs of a topic (by name) or a node (by id as a string, or "" for all nodes)."""
 
     resource_type: int = field(Int8, "0+")
     name: str = field(String, "0+")
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
+    lowers_retention: bool = field(Bool, "1+", ignorable=True)
+    """Whether retention may now delete what it would have kept. Only the proposer knows the defaults."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -558,6 +599,8 @@ type Command = (
     | UnregisterNode
     | CreateTopic
     | DeleteTopic
+    | HideTopic
+    | RestoreTopic
     | CreatePartitions
     | RolloverSegment
     | MoveLogStart

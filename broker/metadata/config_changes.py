@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.restore_appliers import RETENTION_DEFAULTS
 from walrusmq.broker.metadata.topics import (
     MAX_RECORDS_PER_REQUEST,
     SCHEMAS_TOPIC,
@@ -22,7 +23,14 @@ from walrusmq.broker.settings import client_metrics, group_configs
 from walrusmq.broker.settings.config_rows import is_this_node, node_synonyms
 from walrusmq.broker.settings.logins import MECHANISMS, mechanisms_in, possible_mechanisms
 from walrusmq.broker.settings.node_settings import Settings, find_setting
-from walrusmq.broker.settings.topic_configs import check_together, find_topic_config, inherited_text, validate
+from walrusmq.broker.settings.scopes import keeps_as_much, more_if_higher
+from walrusmq.broker.settings.topic_configs import (
+    check_together,
+    find_topic_config,
+    inherited_text,
+    log_config,
+    validate,
+)
 from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolation
 
@@ -131,7 +139,9 @@ class ConfigPlanner:
 
         command = _command(ResourceType.TOPIC, name, values, present, alteration.is_whole)
         changed = {**present, **{config.name: config.value for config in command.configs}}
-        check_together({name: value for name, value in changed.items() if value is not None}, self._settings)
+        configs = {name: value for name, value in changed.items() if value is not None}
+        check_together(configs, self._settings)
+        command.lowers_retention = keeps_less(configs, present, self._settings)
 
         if name == SCHEMAS_TOPIC and self._settings.schema_registry and present.get(POLICY) == "compact":
             self._check_registrys_policy(changed[POLICY])
@@ -161,7 +171,20 @@ class ConfigPlanner:
 
         # A reset for all nodes also drops the values of removed nodes, which no resource has any more.
         contended = values.keys() & self._image.contenders.keys() if name == ALL_NODES else ()
-        return _command(ResourceType.BROKER, name, values, {*present, *contended}, alteration.is_whole)
+        command = _command(ResourceType.BROKER, name, values, {*present, *contended}, alteration.is_whole)
+        command.lowers_retention = any(map(self._lowers_default, command.configs))
+        return command
+
+    def _lowers_default(self, config: NamedValue) -> bool:
+        """A reset counts too, because the value that it uncovers depends on the other nodes."""
+        if config.name not in RETENTION_DEFAULTS:
+            return False
+        if config.value is None:
+            return True
+
+        # Topics may have their own policy, so a limit counts even if the default policy ignores it.
+        before = {} if RETENTION_DEFAULTS[config.name] == POLICY else {POLICY: "delete"}
+        return keeps_less({**before, RETENTION_DEFAULTS[config.name]: config.value}, before, self._settings)
 
     def _node_value(self, change: Change, present: Mapping[str, str]) -> str | None:
         if change.operation == Operation.DELETE:
@@ -200,6 +223,16 @@ class ConfigPlanner:
         check_known_to_all(self._image, name)
         # The secrets that can be changed at run time have no effect here, so their values aren't stored.
         return HIDDEN if setting.is_secret else value
+
+
+def keeps_less(configs: Mapping[str, str], before: Mapping[str, str], settings: Settings) -> bool:
+    """Whether retention may delete records with these topic configs that it kept before."""
+
+    def measure(given: Mapping[str, str]) -> list[int]:
+        config = log_config(given, settings)
+        return more_if_higher(config.retention_ms) + more_if_higher(config.retention_bytes)
+
+    return not keeps_as_much(measure(configs), measure(before))
 
 
 def no_configs_of(resource_type: int) -> InvalidRequest:

@@ -32,6 +32,9 @@ class Feature(Enum):
     MIRRORS = 11, "mirrors"
     """A topic with ``walrus.mirror`` takes records only from ``walrusmq copy``."""
 
+    RESTORE_POINTS = 12, "restore points"
+    """With an object store, deleted topics and records are kept for a while."""
+
     def __init__(self, level: int, label: str) -> None:
         self.level = level
         self.label = label

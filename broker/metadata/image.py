@@ -24,9 +24,11 @@ from walrusmq.broker.metadata.commands import (
     MAX_BATCHED,
     Command,
     CommandBatch,
+    HideTopic,
     NamedValue,
     NewerFeatureLevel,
     ResourceType,
+    RestoreTopic,
     SetConfigs,
 )
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, RolledOver, TopicImage
@@ -42,6 +44,8 @@ from walrusmq.broker.metadata.refusals import (
     StaleMove,
     StaleRollover,
 )
+from walrusmq.broker.metadata.restore_appliers import follow_cluster_values
+from walrusmq.broker.metadata.restore_points import HIDDEN_CONFIGS, former_name
 from walrusmq.broker.metadata.snapshot import capture_image, decode_image, encode_image
 from walrusmq.protocol.errors import (
     KafkaError,
@@ -115,7 +119,7 @@ class ClusterImage(ImageState):
         The result is None, except for these commands:
 
         - RegisterNode: the incarnation.
-        - CreateTopic, CreatePartitions, DeleteTopic: the TopicImage.
+        - CreateTopic, CreatePartitions, DeleteTopic, HideTopic, RestoreTopic: the TopicImage.
         - RolloverSegment: a RolledOver.
         - DropFollowers: the keys of the partitions that it has changed.
         - MoveLogStart: the dropped segments.
@@ -143,10 +147,20 @@ class ClusterImage(ImageState):
             raise
 
         self.applied_index = index
+        if self.cluster_values is not old_values:
+            follow_cluster_values(self, index, old_values)
+
         self._notify(index, command, result)
+        if isinstance(command, HideTopic | RestoreTopic):
+            self._notify_of_configs(index, self.topics[command.topic_id])
         if self.cluster_values != old_values or self.contenders != old_contenders or isinstance(command, SetProfile):
             self._notify_of_settings(index, {*old_values, *old_contenders})
         return result
+
+    def _notify_of_configs(self, index: int, topic: TopicImage) -> None:
+        """To subscribers, hiding or restoring a topic also changes its configs."""
+        configs = [NamedValue(name=name, value=topic.configs.get(name)) for name in HIDDEN_CONFIGS]
+        self._notify(index, SetConfigs(resource_type=ResourceType.TOPIC, name=topic.name, configs=configs), None)
 
     def _notify_of_settings(self, index: int, old_names: set[str]) -> None:
         """To subscribers, new cluster values are a change of all nodes' configs. They read the values elsewhere."""
@@ -211,7 +225,10 @@ class ClusterImage(ImageState):
 
         led_counts: Counter[int] = Counter()
         sealed_segment_count = 0
+        hidden_topics: dict[str, list[TopicImage]] = {}
         for topic in decoded.topics:
+            if topic.is_hidden:
+                hidden_topics.setdefault(former_name(topic.name), []).append(topic)
             led_counts.update(partition.open.leader for partition in topic.partitions)
             sealed_segment_count += sum(len(partition.sealed) for partition in topic.partitions)
             yield
@@ -231,6 +248,7 @@ class ClusterImage(ImageState):
 
         self.topics = {topic.id: topic for topic in decoded.topics}
         self.topics_by_name = {topic.name: topic for topic in decoded.topics}
+        self.hidden_topics = hidden_topics
         self.node_configs = decoded.node_configs
         self.cluster_values = decoded.cluster_values
         self.contenders = decoded.contenders

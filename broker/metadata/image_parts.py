@@ -12,6 +12,7 @@ from typing import NamedTuple
 from walrusmq.broker.metadata.chain_summary import ChainSummary, summarize
 from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, Loss, RolloverSegment, SetHolders
 from walrusmq.broker.metadata.profiles import NodeProfile
+from walrusmq.broker.metadata.restore_points import RecordsPoint
 from walrusmq.broker.metadata.tails import Tail, still_needed
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions, pass_on_aborts
 from walrusmq.protocol.primitives import ZERO_UUID
@@ -120,6 +121,11 @@ class PartitionImage:
     """The uploaded pieces of the open segment, and of sealed segments that have no object yet, oldest first."""
     is_automatic: bool = False
     """Whether the cluster has chosen the assigned nodes. It is False if that isn't known, as before feature level 7."""
+    points: tuple[RecordsPoint, ...] = ()
+    """The deleted offsets that can be restored, oldest first. Their segments stay in ``sealed``."""
+    lowered_below_id: int = 0
+    lowered_index: int = 0
+    """The segments below that id existed when the command at this index lowered the retention."""
     _summary: ChainSummary | None = field(default=None, init=False, compare=False, repr=False)
 
     @property
@@ -249,13 +255,38 @@ class PartitionImage:
         return max(old.leader_epoch + 1, old.id, epoch_floor)
 
     def move_log_start(self, log_start_offset: int) -> tuple[SealedSegment, ...]:
-        """Advance the log start, and return the sealed segments that this drops."""
+        """Advance the log start, and return the sealed segments that this drops. Those of restore points stay."""
         self.log_start_offset = max(self.log_start_offset, log_start_offset)
-        count = bisect_right(self.sealed, self.log_start_offset, key=attrgetter("end_offset"))
-        dropped = tuple(self.sealed[:count])
-        del self.sealed[:count]
+        deleted = self.deleted_segments()
+
+        kept: list[SealedSegment] = []
+        dropped = []
+        for segment in deleted:
+            if self.points and self.keeps(segment):
+                kept.append(segment)
+            else:
+                dropped.append(segment)
+                if kept:
+                    pass_on_aborts(kept, len(kept), segment, is_lost=True)
+
+        self.sealed[: len(deleted)] = kept
         self.segments_changed()
-        return dropped
+        return tuple(dropped)
+
+    def deleted_segments(self) -> list[SealedSegment]:
+        """The sealed segments that lie entirely below the log start."""
+        return self.sealed[: bisect_right(self.sealed, self.log_start_offset, key=attrgetter("end_offset"))]
+
+    def keeps(self, segment: SealedSegment) -> bool:
+        """Whether a restore point needs the segment."""
+        return any(
+            point.first_offset < segment.end_offset and segment.first_offset < point.end_offset for point in self.points
+        )
+
+    @property
+    def keeps_open(self) -> bool:
+        """Whether a restore point needs the open segment."""
+        return bool(self.points) and self.open.first_offset < self.points[-1].end_offset
 
     def compact(self, place: int, command: CompactSegment) -> SealedSegment | None:
         """Apply the command's validated metadata. Returns None if nothing is left of the segment."""
@@ -285,6 +316,17 @@ class TopicImage:
     A restored backup lacks the partitions that were added after it. If they are added again, they mustn't reuse
     offsets.
     """
+    deleted_ms: int = 0
+    """When a hidden topic was deleted. 0 for any other."""
+    former_configs: dict[str, str] = field(default_factory=dict)
+    """The configs that a hidden topic had."""
+    restored_ms: int = 0
+    """When the topic, or records of it, were last restored. Their age counts from then."""
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether the topic is deleted, and only kept as a restore point."""
+        return self.deleted_ms != 0
 
 
 def with_log_of(segment: SealedSegment, command: CompactSegment | SetHolders) -> SealedSegment:

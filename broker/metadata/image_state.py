@@ -43,6 +43,8 @@ class ImageState:
         self.pending_balance = PendingBalance()
         self.topics: dict[bytes, TopicImage] = {}
         self.topics_by_name: dict[str, TopicImage] = {}
+        self.hidden_topics: dict[str, list[TopicImage]] = {}
+        """The deleted topics that can be restored, by their former names. The two tables above have them too."""
         self.deleted_topics: dict[bytes, None] = {}
         """Ids of the most recently deleted topics, oldest first.
 
@@ -80,8 +82,18 @@ class ImageState:
         return self.feature_level >= feature.level
 
     def topic(self, key: TopicKey) -> TopicImage | None:
-        """The topic of this name or this id."""
-        return self.topics_by_name.get(key) if isinstance(key, str) else self.topics.get(key)
+        """The topic of this name or this id, as clients see it: None if it is hidden."""
+        topic = self.topics_by_name.get(key) if isinstance(key, str) else self.topics.get(key)
+        return None if topic is None or topic.deleted_ms else topic
+
+    def visible_topics(self) -> list[TopicImage]:
+        """All topics but the hidden ones."""
+        return [topic for topic in self.topics.values() if not topic.deleted_ms]
+
+    @property
+    def has_restore_points(self) -> bool:
+        """Whether the feature level lets deletions leave restore points."""
+        return self.supports(Feature.RESTORE_POINTS)
 
     def is_live(self, node_id: int) -> bool:
         """Whether the node is registered, and its session hasn't ended."""

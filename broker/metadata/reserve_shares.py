@@ -14,6 +14,7 @@ from walrusmq.broker.metadata.commands import (
     CommandBatch,
     DeleteTopic,
     EndSession,
+    HideTopic,
     MarkLeaving,
     MoveLogStart,
     RegisterNode,
@@ -32,7 +33,7 @@ from walrusmq.consensus.reserve import Reserve
 
 ENTRY_BYTES = 64
 """What an entry takes in the log besides its command, rounded up."""
-ESSENTIAL = (DeleteTopic, RegisterNode, SetProfile, UnregisterNode, EndSession, MarkLeaving, RemoveNode)
+ESSENTIAL = (DeleteTopic, HideTopic, RegisterNode, SetProfile, UnregisterNode, EndSession, MarkLeaving, RemoveNode)
 
 
 class Share(IntEnum):
@@ -63,7 +64,11 @@ def share_of(command: Command, image: ClusterImage) -> Share:
 
     partition = image.partition(command.topic_id, command.partition)
     if isinstance(command, MoveLogStart):
-        oldest = next((segment for segment in partition.sealed if segment.size_bytes), None)
+        if command.ended_points:
+            return Share.FREEING
+        oldest = next(
+            (segment for segment in partition.sealed if segment.size_bytes and not partition.keeps(segment)), None
+        )
         return Share.FREEING if oldest and oldest.end_offset <= command.log_start_offset else Share.MARKING
     if command.is_discard:
         return Share.FREEING

@@ -35,6 +35,7 @@ from walrusmq.broker.metadata.refusals import (
     StaleMove,
     StaleRollover,
 )
+from walrusmq.broker.metadata.restore_points import BY_REQUEST, RecordsPoint, with_point
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.tails import image_tail, with_tail
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
@@ -171,9 +172,29 @@ def _move_log_start(image: ImageState, index: int, command: MoveLogStart) -> tup
     partition = image.partition(command.topic_id, command.partition)
     if command.open_segment_id not in (0, partition.open.id):
         raise StaleRollover(f"segment {command.open_segment_id} isn't open any more")
+    if command.restored_ms not in (-1, image.topics[command.topic_id].restored_ms):
+        raise InvalidRequest("the topic was restored meanwhile")
+
+    _update_points(partition, command)
     dropped = partition.move_log_start(command.log_start_offset)
     image.sealed_segment_count -= len(dropped)
     return dropped
+
+
+def _update_points(partition: PartitionImage, command: MoveLogStart) -> None:
+    if command.ended_points:
+        partition.points = tuple(point for point in partition.points if point.first_offset not in command.ended_points)
+
+    if command.point_ms and command.log_start_offset > partition.log_start_offset:
+        point = RecordsPoint(
+            first_offset=partition.log_start_offset,
+            end_offset=command.log_start_offset,
+            first_ms=command.point_ms,
+            last_ms=command.point_ms,
+            cause=partition.lowered_index if command.is_retention else BY_REQUEST,
+            retention_ms=command.retention_ms,
+        )
+        partition.points = with_point(partition.points, point)
 
 
 def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> SealedSegment | None:

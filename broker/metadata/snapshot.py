@@ -20,6 +20,7 @@ from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.pending_balance import PendingBalance, Succession, Vacancy
 from walrusmq.broker.metadata.profiles import NodeProfile, StatedValue
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
+from walrusmq.broker.metadata.restore_points import RecordsPoint
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.tails import image_tail
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions
@@ -124,6 +125,18 @@ class SavedCleaned:
 
 
 @declared_struct
+class SavedPoint:
+    """A RecordsPoint."""
+
+    first_offset: int = field(Int64, "0+")
+    end_offset: int = field(Int64, "0+")
+    first_ms: int = field(Int64, "0+")
+    last_ms: int = field(Int64, "0+")
+    cause: int = field(Int64, "0+")
+    retention_ms: int = field(Int64, "0+")
+
+
+@declared_struct
 class SavedPartition:
     """A PartitionImage."""
 
@@ -140,6 +153,9 @@ class SavedPartition:
     unwitnessed_id: int = field(Int32, "6+", tag=0, ignorable=True)
     cleaned: SavedCleaned = field(SavedCleaned, "8+", ignorable=True)
     is_automatic: bool = field(Bool, "8+", tag=1, ignorable=True)
+    points: list[SavedPoint] = field(Array(SavedPoint), "8+", tag=2, ignorable=True)
+    lowered_below_id: int = field(Int32, "8+", tag=3, ignorable=True)
+    lowered_index: int = field(Int64, "8+", tag=4, ignorable=True)
 
 
 @declared_struct
@@ -152,6 +168,9 @@ class SavedTopic:
     partitions: list[SavedPartition] = field(Array(SavedPartition), "0+")
     epoch_floor: int = field(Int32, "5+", ignorable=True)
     offset_floor: int = field(Int64, "5+", ignorable=True)
+    deleted_ms: int = field(Int64, "8+", tag=0, ignorable=True)
+    former_configs: list[NamedValue] = field(Array(NamedValue), "8+", tag=1, ignorable=True)
+    restored_ms: int = field(Int64, "8+", tag=2, ignorable=True)
 
 
 @declared_struct
@@ -487,6 +506,9 @@ def _saved_topic(topic: TopicImage) -> SavedTopic:
         partitions=partitions,
         epoch_floor=topic.epoch_floor,
         offset_floor=topic.offset_floor,
+        deleted_ms=topic.deleted_ms,
+        former_configs=_saved_configs(topic.former_configs),
+        restored_ms=topic.restored_ms,
     )
 
 
@@ -575,12 +597,30 @@ def _topic(
         partition.unwitnessed_id = stored.unwitnessed_id
         partition.tails = tuple(map(image_tail, stored.tails))
         partition.is_automatic = stored.is_automatic
+        partition.points = tuple(map(_point, stored.points))
+        partition.lowered_below_id = stored.lowered_below_id
+        partition.lowered_index = stored.lowered_index
         if stored.cleaned.offset or stored.cleaned.erased_index:
             partition.cleaned = Cleaned(stored.cleaned.offset, stored.cleaned.expiry_ms, stored.cleaned.erased_index)
 
         partitions.append(partition)
         yield
-    return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)
+
+    return TopicImage(
+        id=saved.id,
+        name=saved.name,
+        configs=_configs(saved.configs),
+        partitions=partitions,
+        epoch_floor=saved.epoch_floor,
+        offset_floor=saved.offset_floor,
+        deleted_ms=saved.deleted_ms,
+        former_configs=_configs(saved.former_configs),
+        restored_ms=saved.restored_ms,
+    )
+
+
+def _point(saved: SavedPoint) -> RecordsPoint:
+    return RecordsPoint._make(getattr(saved, name) for name in RecordsPoint._fields)
 
 
 def _saved_configs(configs: dict[str, str]) -> list[NamedValue]:

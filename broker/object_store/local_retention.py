@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import RolloverSegment, SetHolders
+from walrusmq.broker.metadata.commands import MoveLogStart, RolloverSegment, SetHolders
 from walrusmq.broker.metadata.reserve_shares import Share
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
@@ -91,9 +91,11 @@ class LocalRetention:
         await self._saves.stop()
 
     def follow(self, change: MetadataChange) -> None:
-        """Check a partition when one of its segments has been sealed or stored."""
+        """Check a partition when one of its segments has been sealed, stored or deleted."""
         command = change.command
-        if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
+        if isinstance(command, RolloverSegment | MoveLogStart) or (
+            isinstance(command, SetHolders) and command.stored_key
+        ):
             self._schedule_check((command.topic_id, command.partition))
 
     def check_s(self) -> float:
@@ -104,7 +106,9 @@ class LocalRetention:
     def _schedule_check(self, key: PartitionKey) -> None:
         """Check a partition soon, if this node leads it."""
         partition = self._led.by_id.get(key[0], {}).get(key[1])
-        if partition is not None and partition.chain.sealed and partition.config.has_local_retention:
+        if partition is None or not partition.chain.sealed:
+            return
+        if partition.config.has_local_retention or _is_deleted(partition, partition.chain.sealed[0]):
             self._checks.add(key)
 
     async def schedule_all(self) -> None:
@@ -143,7 +147,7 @@ class LocalRetention:
 
         for segment in partition.chain.sealed[::-1]:
             if segment.stored_key and self._staying(partition, segment) != segment.holders:
-                if 0 <= config.local_retention_bytes <= later_bytes:
+                if 0 <= config.local_retention_bytes <= later_bytes or _is_deleted(partition, segment):
                     found.append((segment, True))
                 elif config.local_retention_ms >= 0 and not is_dated(segment.max_timestamp, now_ms):
                     found.append((segment, is_later_due and segment.max_timestamp >= 0))
@@ -161,7 +165,7 @@ class LocalRetention:
         Usually no node does. But compaction needs all segments on the leader. So in a compacted topic the leader keeps
         its replica, and the other nodes keep theirs until the leader has the segment.
         """
-        if not partition.config.has_local_retention:
+        if not (partition.config.has_local_retention or _is_deleted(partition, segment)):
             return segment.holders
         if partition.config.compaction is None:
             return ()
@@ -206,6 +210,11 @@ class LocalRetention:
     async def _save_later(self, partition: Partition) -> None:
         if not partition.is_gone and not await _save_producers(partition):
             self._saves.retry(partition)
+
+
+def _is_deleted(partition: Partition, segment: SealedSegment) -> bool:
+    """Whether a segment stays only for a restore point, so that the store's copy is enough."""
+    return partition.config.relies_on_store and segment.end_offset <= partition.log_start_offset
 
 
 async def _save_producers(partition: Partition) -> bool:

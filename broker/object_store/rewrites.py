@@ -124,7 +124,7 @@ class Rewrites:
                 key = command.topic_id, command.partition
                 self._replace_segment(key, change.result_as(HoldersChanged), is_compaction=command.is_compaction)
             case MoveLogStart():
-                self._drop_expired((command.topic_id, command.partition))
+                self._drop_expired((command.topic_id, command.partition), change.result_as(tuple))
             case RegisterNode() | EndSession():
                 self.end_deferrals()
             case ClaimStore() if command.folder:
@@ -157,11 +157,10 @@ class Rewrites:
 
         self._settle(key)
 
-    def _drop_expired(self, key: PartitionKey) -> None:
+    def _drop_expired(self, key: PartitionKey, dropped: tuple[SealedSegment, ...]) -> None:
         if progress := self._progress.get(key):
-            partition = self._image.partition(*key)
-            first_id = partition.sealed[0].id if partition.sealed else partition.open.id
-            del progress.unstored_ids[: bisect_left(progress.unstored_ids, first_id)]
+            gone = {segment.id for segment in dropped}
+            progress.unstored_ids = [segment_id for segment_id in progress.unstored_ids if segment_id not in gone]
             self._settle(key)
 
     def forget(self) -> None:
@@ -215,7 +214,11 @@ class Rewrites:
 
         originals = progress.originals
         segments = [segment for segment in partition.sealed if segment.id not in originals]
-        segments += [segment for segment in originals.values() if segment.end_offset > partition.log_start_offset]
+        segments += [
+            segment
+            for segment in originals.values()
+            if segment.end_offset > partition.log_start_offset or partition.keeps(segment)
+        ]
         return sorted(segments, key=attrgetter("id"))
 
     def stored_offset(self, key: PartitionKey) -> int:

@@ -116,7 +116,7 @@ class Scans:
 
     def _steps(self, topic_name: str | None) -> Steps[None]:
         image = self._image
-        topics = image.topics.values() if topic_name is None else filter(None, [image.topic(topic_name)])
+        topics = image.topics.values() if topic_name is None else filter(None, [image.topics_by_name.get(topic_name)])
         for topic, index, partition in partitions_of(topics):
             for page in pages_of(partition):
                 own = f"{image.store.folder}/"

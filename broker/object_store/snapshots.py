@@ -255,7 +255,7 @@ class Snapshots:
             self.store_soon()
 
     def _has_caught_up(self, stale: StalePartition) -> bool:
-        topic = self._image.topic(stale.topic)
+        topic = self._image.topics_by_name.get(stale.topic)
         if topic is None or stale.partition >= len(topic.partitions):
             return True
 

@@ -8,6 +8,7 @@ import errno
 import logging
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -20,10 +21,12 @@ from walrusmq.broker.metadata.commands import (
     CreateTopic,
     DeleteTopic,
     EndSession,
+    HideTopic,
     MoveLogStart,
     MoveSegment,
     RegisterNode,
     ResourceType,
+    RestoreTopic,
     RolloverSegment,
     SetConfigs,
     SetHolders,
@@ -32,6 +35,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.metadata.restore_points import former_name
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S
@@ -141,7 +145,7 @@ class LedPartitions:
         )
         self._topic_lines = LogBudget.summed(logger, "topics", lines=2 * TOPIC_LINES, per_source=TOPIC_LINES)
         self._has_registry = False
-        self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
+        self._configs: dict[tuple[bool, bool, frozenset[tuple[str, str]]], LogConfig] = {}
         """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
 
         self.by_id: dict[bytes, Topic] = {}
@@ -167,9 +171,9 @@ class LedPartitions:
     def get(self, topic: TopicKey, index: int) -> Partition | None:
         """The partition if this node leads it.
 
-        Never raises: a partition without files is opened without creating any.
+        Never raises: a partition without files is opened without creating any. Only its id finds a hidden topic.
         """
-        known = self._image.topic(topic)
+        known = self._image.topics.get(topic) if isinstance(topic, bytes) else self._image.topic(topic)
         if known is None:
             return None
 
@@ -223,7 +227,7 @@ class LedPartitions:
         Raises NotLeaderOrFollower, UnknownTopicOrPartition, FencedLeaderEpoch or UnknownLeaderEpoch.
         """
         partition = self.by_name.get(topic, {}).get(index) or self.get(topic, index)
-        if partition is None:
+        if partition is None or partition.is_hidden:
             raise self.why_not_led(topic, index)
         if partition.may_be_deposed:
             raise NotLeaderOrFollower(f"no controller answers, so another node may lead {partition} by now")
@@ -289,6 +293,7 @@ class LedPartitions:
         for topic_id in self.by_id.keys() - self._image.topics.keys():
             self._close_topic(topic_id)
 
+        self._follow_names(list(self._image.topics.values()))
         self._set_configs(self._image.topics.values())
         for topic in self._image.topics.values():
             for index, partition in list(self.by_id.get(topic.id, {}).items()):
@@ -315,7 +320,7 @@ class LedPartitions:
                 partition, image.open, next((segment for segment in image.sealed if segment.id == last.id), None)
             )
 
-        move_log_start(partition, image.log_start_offset)
+        self._follow_log_start(partition, image)
         known = {segment.id: segment for segment in image.sealed}
         for segment in partition.chain.sealed[::-1]:  # a merged segment comes before its other pieces
             self._replace_sealed(partition, segment, known.get(segment.id))
@@ -331,11 +336,17 @@ class LedPartitions:
             case CreateTopic():
                 self._log_topic("created", change.result_as(TopicImage))
             case DeleteTopic():
-                self._log_topic("deleted", change.result_as(TopicImage))
+                self._log_topic("erased" if command.deleted_ms else "deleted", change.result_as(TopicImage))
                 self._delete_topic(change.result_as(TopicImage))
+            case HideTopic():
+                self._log_topic("deleted", change.result_as(TopicImage))
+                self._follow_names([change.result_as(TopicImage)])
+            case RestoreTopic():
+                self._log_topic("restored", change.result_as(TopicImage))
+                self._restore(command, change.result_as(TopicImage))
 
             case MoveLogStart() if (partition := self._named_by(command)) is not None:
-                move_log_start(partition, command.log_start_offset)
+                self._follow_log_start(partition, self._image.partition(command.topic_id, command.partition))
             case CompactSegment() if (partition := self._named_by(command)) is not None:
                 switch_generation(partition, command.segment_id, change.optional_result_as(SealedSegment))
                 self._update_previous_segment(partition, command.segment_id)
@@ -359,7 +370,44 @@ class LedPartitions:
 
     def _log_topic(self, did: str, topic: TopicImage) -> None:
         if self._topic_lines.admits(did):
-            logger.info("%s topic %s (partitions: %d)", did, topic.name, len(topic.partitions))
+            logger.info("%s topic %s (partitions: %d)", did, former_name(topic.name), len(topic.partitions))
+
+    def _follow_names(self, topics: list[TopicImage]) -> None:
+        """Rename the partitions of the topics that were hidden or restored. One may have taken another's name."""
+        renamed = [(topic, opened) for topic in topics if (opened := self.by_id.get(topic.id))]
+        renamed = [(topic, opened) for topic, opened in renamed if self.by_name.get(topic.name) is not opened]
+        for _, opened in renamed:
+            old_name = next(iter(opened.values())).topic
+            del self.by_name[old_name]
+            self.traffic.forget(old_name)
+
+        for topic, opened in renamed:
+            self.by_name[topic.name] = opened
+            for partition in opened.values():
+                partition.topic = topic.name
+            self._for_each(list(opened.values()), self._announce_name, "renaming a topic")
+
+    def _announce_name(self, partition: Partition) -> None:
+        if self.by_id.get(partition.topic_id, {}).get(partition.index) is partition:
+            self._configure_one(partition)
+            self.traffic.stop_counting(partition)
+            self.traffic.start_counting(partition, self._settings.metrics_partitions)
+            partition.notify()  # a waiting reader must learn that the topic is gone
+
+    def _restore(self, command: RestoreTopic, topic: TopicImage) -> None:
+        self._follow_names([topic])
+        for start in command.starts:
+            if (partition := self.by_id.get(topic.id, {}).get(start.partition)) is not None:
+                partition.log_start_offset = start.offset
+
+    def _follow_log_start(self, partition: Partition, image: PartitionImage) -> None:
+        """Take over the log start, which a restore may have lowered, and drop what the image has dropped."""
+        kept = {segment.id: segment for segment in image.deleted_segments()}
+        partition.log_start_offset = min(partition.log_start_offset, image.log_start_offset)
+        dropped = move_log_start(partition, image.log_start_offset, kept)
+        if kept:
+            for segment in dropped:
+                self._update_previous_segment(partition, segment.id)
 
     def _open_with_files(self) -> None:
         for topic, index, image in self._image.partitions():
@@ -630,10 +678,11 @@ class LedPartitions:
                 configs = {"segment.ms": str(self._settings.store_within_ms), **configs}
 
         is_reserved = self.is_reserved(topic.name)
-        key = (is_reserved, frozenset(configs.items()))
+        key = (is_reserved, topic.is_hidden, frozenset(configs.items()))
         config = self._configs.get(key)
         if config is None:
             if len(self._configs) >= MAX_SHARED_CONFIGS:
                 self._configs.clear()
-            config = self._configs[key] = log_config(configs, self._settings, is_reserved=is_reserved)
+            config = log_config(configs, self._settings, is_reserved=is_reserved)
+            config = self._configs[key] = replace(config, is_hidden=True) if topic.is_hidden else config
         return config

@@ -71,6 +71,7 @@ class Monitor:
             self._image.unsubscribe(self._follow)
         await self._tasks.end()
         self._retention.deletions.flush()
+        self._retention.points.lines.flush()
 
     async def _check_segments(self) -> None:
         await self._check_rollovers()
@@ -87,7 +88,7 @@ class Monitor:
         Topics from before an upgrade keep their single replica, and nothing else would show that until a disk is lost.
         """
         names = []
-        for count, topic in enumerate(list(self._image.topics.values()), 1):
+        for count, topic in enumerate(self._image.visible_topics(), 1):
             if topic.partitions[0].copies == 1:
                 names.append(topic.name)
             if count % PARTITIONS_PER_ITERATION == 0:
@@ -114,8 +115,12 @@ class Monitor:
             self._store.resources.removals.start_now()
         await self._proposer.log.refill_reserve()
 
+        if is_full:
+            await self._retention.points.free_disk()
         if is_due or self._is_urgent:
             await self._retention.apply()
+        if is_due:
+            await self._retention.points.expire()
 
     async def _check_rollovers(self) -> None:
         now_ms = self._clock.now_ms()

@@ -8,13 +8,17 @@ end once it has expired. That lets its rollover use the reserve of disk space (s
 """
 
 import logging
+from bisect import bisect_right
+from dataclasses import replace
 from operator import attrgetter
 
 from walrusmq.broker.metadata.commands import MoveLogStart
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.partitions.deletion_log import Deletion, DeletionLog
 from walrusmq.broker.partitions.holder_requests import HolderUnreachable
 from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.point_keeper import PointKeeper
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
@@ -24,6 +28,7 @@ from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import is_open_past, open_written_ms, written_ms
+from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import SealedSegment, place_of
 
@@ -35,12 +40,28 @@ FROM_THE_FUTURE = (
 )
 
 
+def counted_segments(partition: PartitionImage) -> list[SealedSegment]:
+    """The sealed segments that retention counts: all but the deleted ones that restore points keep."""
+    if not partition.points:
+        return list(partition.sealed)
+    count = bisect_right(partition.sealed, partition.log_start_offset, key=attrgetter("end_offset"))
+    return [segment for segment in partition.sealed[:count] if not partition.keeps(segment)] + partition.sealed[count:]
+
+
+def limits_of(topic: TopicImage, config: LogConfig, now_ms: int) -> LogConfig:
+    """The config for retention. A record's age counts from its topic's last restore, or it could expire at once."""
+    is_recent = topic.restored_ms and 0 <= now_ms - topic.restored_ms < config.retention_ms
+    return replace(config, retention_ms=-1) if is_recent else config
+
+
 class _FileTimes:
     """File modification times for one retention check. They give a segment's age if its timestamps don't."""
 
-    def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
+    def __init__(
+        self, partition: Partition, sealed: list[SealedSegment], now_ms: int, unreachable: set[tuple[int, ...]]
+    ) -> None:
         """``unreachable`` collects the sets of nodes that didn't answer in this check. They aren't asked again."""
-        self.sealed = list(partition.chain.sealed)
+        self.sealed = sealed
         self.stopped = partition.sealed
         """The open segment, if it waits for its rollover to be recorded."""
         self._partition = partition
@@ -107,7 +128,11 @@ class Retention:
         metrics: Metrics,
         slicer: TimeSlicer,
         deletions: DeletionLog,
+        image: ClusterImage,
+        points: PointKeeper,
     ) -> None:
+        self._image = image
+        self.points = points
         self._clock = clock
         self._proposer = proposer
         self._led = led
@@ -135,26 +160,28 @@ class Retention:
 
         async for partition in self._slicer.each(sorted(self._led, key=attrgetter("log.position"), reverse=True)):
             try:
-                if not partition.is_gone:
-                    await self._retain(partition, now_ms, _FileTimes(partition, now_ms, unreachable))
+                if not partition.is_gone and (topic := self._image.topics.get(partition.topic_id)) is not None:
+                    sealed = counted_segments(topic.partitions[partition.index])
+                    await self._retain(topic, partition, now_ms, _FileTimes(partition, sealed, now_ms, unreachable))
             except Exception:
                 logger.exception("%s: retention failed; retrying at the next check", partition)
 
-    async def _retain(self, partition: Partition, now_ms: int, times: _FileTimes) -> None:
+    async def _retain(self, topic: TopicImage, partition: Partition, now_ms: int, times: _FileTimes) -> None:
         config = partition.config
+        restored_ms = topic.restored_ms
         log = partition.log
         stopped = [times.stopped] if times.stopped is not None and self._rollovers.is_stuck(partition) else []
         start = await find_retention_start(
             times.sealed + stopped if stopped else times.sealed,
             now_ms,
-            config,
+            limits_of(topic, config, now_ms),
             0 if stopped else log.position,
             partition.log_start_offset,
             times.written_ms,
         )
 
         # The partition may have moved, or its limits may have changed, while the files' times were being fetched.
-        if partition.is_gone or partition.config != config:
+        if partition.is_gone or partition.config != config or topic.restored_ms != restored_ms:
             return
 
         if not 0 <= config.retention_ms < times.ahead_ms:
@@ -165,9 +192,9 @@ class Retention:
 
         if start is not None:
             start = min(start, partition.high_watermark)  # records beyond it aren't acknowledged, and may be retried
-            oldest = partition.chain.sealed[:1]
+            oldest = times.sealed[:1]
             if start > partition.log_start_offset or (oldest and oldest[0].end_offset <= start):
-                await self._move_log_start(partition, start)
+                await self._move_log_start(topic, partition, times.sealed, start)
 
         if stopped and partition.is_all_deleted:
             self._rollovers.retry_now(partition)
@@ -180,21 +207,38 @@ class Retention:
         ):
             self._rollovers.begin(partition, RolloverReason.AGE)
 
-    async def _move_log_start(self, partition: Partition, offset: int) -> None:
-        sizes = [segment.size_bytes for segment in partition.chain.sealed if segment.end_offset <= offset]
+    def _command(self, topic: TopicImage, partition: Partition, offset: int) -> MoveLogStart:
+        """What was written before the retention was lowered leaves a restore point."""
+        command = MoveLogStart(
+            topic_id=topic.id, partition=partition.index, log_start_offset=offset, restored_ms=topic.restored_ms
+        )
+
+        known = topic.partitions[partition.index]
+        place = len(known.deleted_segments())
+        oldest = known.sealed[place] if place < len(known.sealed) else known.open
+        oldest_ms = oldest.max_timestamp if isinstance(oldest, SealedSegment) else 0
+        if oldest.id < known.lowered_below_id and (point_ms := self.points.point_ms(topic)):
+            command.point_ms = point_ms
+            command.is_retention = True
+            config = partition.config
+            if oldest_ms < point_ms - config.retention_ms:  # otherwise the size was the reason
+                command.retention_ms = config.retention_ms
+        return command
+
+    async def _move_log_start(
+        self, topic: TopicImage, partition: Partition, sealed: list[SealedSegment], offset: int
+    ) -> None:
+        sizes = [segment.size_bytes for segment in sealed if segment.end_offset <= offset]
         deletion = Deletion(
             topic_id=partition.topic_id,
             partition=partition.index,
             offsets=range(partition.log_start_offset, offset),
-            kept_bytes=partition.log.position
-            + sum(segment.size_bytes for segment in partition.chain.sealed[len(sizes) :]),
+            kept_bytes=partition.log.position + sum(segment.size_bytes for segment in sealed[len(sizes) :]),
             config=partition.config,
         )
 
         try:
-            await self._proposer.propose(
-                MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
-            )
+            await self._proposer.propose(self._command(topic, partition, offset))
         except KafkaError as error:
             if (others := self._warnings.admit(self._clock.monotonic())) is not None:
                 logger.warning(

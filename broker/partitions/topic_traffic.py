@@ -29,7 +29,8 @@ class TopicTraffic:
     def start_counting(self, partition: Partition, max_topics: int) -> None:
         """Count what is appended from now on."""
         has_room = partition.topic in self.by_topic or len(self.by_topic) < min(max_topics, MAX_TOPICS)
-        traffic = self.by_topic.setdefault(partition.topic if has_room else OTHER_TOPICS, Appends())
+        label = partition.topic if has_room else OTHER_TOPICS
+        traffic = Appends() if partition.is_hidden else self.by_topic.setdefault(label, Appends())
         self._counted[partition] = traffic, _records_end(partition), partition.high_position
 
     def count(self, partition: Partition) -> None:

@@ -65,7 +65,7 @@ class TopicPlanner:
         Raises InvalidTopic, InvalidRequest, TopicAlreadyExists, InvalidConfig, InvalidReplicationFactor,
         InvalidPartitions or InvalidReplicaAssignment, in the order in which Kafka checks them.
         """
-        self._check_name(requested.name)
+        self.check_name(requested.name)
         configs = _checked_configs(requested.configs, self._settings)
         for config in configs:
             check_known_to_all(self._image, config.name)
@@ -89,7 +89,8 @@ class TopicPlanner:
             is_automatic=not requested.assignments,
         )
 
-    def _check_name(self, name: str) -> None:
+    def check_name(self, name: str) -> None:
+        """Raise a KafkaError unless a new topic may have this name."""
         validate_topic_name(name)
         if name == METADATA_LOG_NAME:
             raise InvalidRequest(f"Creation of internal topic {METADATA_LOG_NAME} is prohibited.")

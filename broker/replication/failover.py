@@ -35,6 +35,7 @@ from walrusmq.broker.pacing.ranked_slots import RankedSlots
 from walrusmq.broker.partitions.deletion_log import Deletion, DeletionLog
 from walrusmq.broker.partitions.doubts import put_in_doubt, report_doubts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.retention import counted_segments, limits_of
 from walrusmq.broker.partitions.rollovers import BUSY_S, RETRY_S, WARNINGS_PER_S, Urgency
 from walrusmq.broker.placement.leaders import after_failover
 from walrusmq.broker.placement.members import Change
@@ -428,22 +429,28 @@ class Failover:
                 return now_ms
             return await self._store.resources.searches.run(partial(files.modified_ms, log.file.path))
 
-        config = seal.config
+        topic = self._image.topics[seal.topic_id]
+        restored_ms = topic.restored_ms
         now_ms = self._parts.clock.now_ms()
+        config = limits_of(topic, self._led.log_config(topic), now_ms)
         old_start = partition.log_start_offset
-        chain = [*partition.sealed, sealed]
+        chain = [*counted_segments(partition), sealed]
         start = await find_retention_start(chain, now_ms, config, 0, old_start, written_ms) or 0
 
         if start > old_start or (len(chain) > 1 and start >= chain[0].end_offset):
             await self._parts.proposer.propose(
                 MoveLogStart(
-                    topic_id=seal.topic_id, partition=seal.index, log_start_offset=start, open_segment_id=sealed.id
+                    topic_id=seal.topic_id,
+                    partition=seal.index,
+                    log_start_offset=start,
+                    open_segment_id=sealed.id,
+                    restored_ms=restored_ms,
                 )
             )
             kept_bytes = sum(segment.size_bytes for segment in chain if segment.end_offset > start)
             self._deletions.record(Deletion(seal.topic_id, seal.index, range(old_start, start), kept_bytes, config))
             old_start = start
-        return sealed.first_offset < sealed.end_offset <= old_start
+        return sealed.first_offset < sealed.end_offset <= old_start and not partition.keeps_open
 
     def _report_copies(self, name: str, next_first_offset: int) -> None:
         """Log the gap after all nodes were moved or restored.

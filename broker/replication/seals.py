@@ -144,7 +144,8 @@ class Seals:
         confirmed = confirmations(self._image)
         if partition.is_gone or self._me.node_id not in confirmed:
             raise NotLeaderOrFollower("this node was declared dead, and must register again")
-        if partition.sealed is not None and partition.log.segment.is_replicated and partition.is_all_deleted:
+        is_unwanted = partition.is_all_deleted and not known.keeps_open
+        if partition.sealed is not None and partition.log.segment.is_replicated and is_unwanted:
             await self.record(self._discard_of(partition, partition.sealed, confirmed))
             return
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from walrusmq.broker.metadata.acls import ByPrincipal
 from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.metadata.restore_points import is_hidden
 from walrusmq.protocol.acls import (
     ALL_USERS,
     CLUSTER_NAME,
@@ -106,6 +107,8 @@ class Access:
 
     def sees(self, topic: str | None = None, group: str | None = None) -> bool:
         """Whether the client may describe this topic and this group, or the cluster if neither is given."""
+        if topic is not None and is_hidden(topic):
+            return False
         if self.identity is None:
             return True
         resources = named_resources(topic, group, None, cluster=topic is None and group is None)
@@ -152,6 +155,9 @@ class Authorizer:
         return is_allowed
 
     def _decide(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> bool:
+        if kind is ResourceType.TOPIC and is_hidden(name):
+            return False  # the rules for its former name don't cover it
+
         has_rules = is_allowed = False
         for rules in self._image.acls.covering(kind, name):
             has_rules = True

@@ -33,6 +33,7 @@ EFFECTIVE_DEFAULTS = {
     "min.insync.replicas": "2 with three or more replicas, otherwise 1",
 }
 PROTECTION = "walrus.deletion.protection"
+RESTORE_MS = "walrus.restore.ms"
 NO_UPLOADS = "remote.log.copy.disable"
 
 
@@ -187,6 +188,14 @@ class TopicDefaults:
     )
 
     # The object store
+    topic_restore_ms: int = default_of(
+        RESTORE_MS,
+        Integer(0, MAX_INT64),
+        604_800_000,
+        "How many milliseconds a deleted topic, or deleted records, stay in the object store for `walrusmq topics "
+        "restore`. 0: deletions are final.",
+        keeps=more_if_higher,
+    )
     log_remote_storage_enable: bool = default_of(
         "remote.storage.enable",
         Boolean(),

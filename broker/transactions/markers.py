@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import DeleteTopic, RolloverSegment
+from walrusmq.broker.metadata.restore_points import id_in
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.pacing.batcher import NodeBatcher
 from walrusmq.consensus.transport.errors import TransportError
@@ -62,7 +63,7 @@ type AppendMarker = Callable[[Partition, Marker, Acknowledged], None]
 class PendingMarkers:
     """One transaction's markers, until all are acknowledged."""
 
-    __slots__ = ("backoff", "done", "due", "failed", "is_cancelled", "marker", "timer", "unacknowledged")
+    __slots__ = ("backoff", "done", "due", "failed", "hidden", "is_cancelled", "marker", "timer", "unacknowledged")
 
     def __init__(self, marker: Marker, partitions: Iterable[Key], done: Callable[[], None]) -> None:
         self.marker = marker
@@ -74,6 +75,8 @@ class PendingMarkers:
         self.timer: asyncio.TimerHandle | None = None
         self.backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         self.is_cancelled = False
+        self.hidden: set[Key] = set()
+        """The partitions of deleted topics that get the marker too."""
 
     def cancel(self) -> None:
         """Send no more, and never call back. Markers that are on their way may still be written."""
@@ -86,6 +89,7 @@ class Markers:
     def __init__(self, parts: NodeParts, led: LedPartitions, cluster: Cluster, append_to_offsets: AppendMarker) -> None:
         """``append_to_offsets`` passes a marker for ``__consumer_offsets`` to the group coordinator."""
         self._image = parts.image
+        self._settings = parts.settings
         self._clock = parts.clock
         self._slicer = parts.slicer
         self._led = led
@@ -199,7 +203,11 @@ class Markers:
     ) -> None:
         """Append the marker if this node leads the partition. Otherwise add it to ``elsewhere``, or retry later."""
         name, index = key
-        topic = self._image.topics_by_name.get(name)
+        if name in self._image.hidden_topics:
+            self._add_hidden(sending, key)
+
+        # A hidden topic may have been restored since its key was added.
+        topic = self._image.topics.get(id_in(name)) if key in sending.hidden else self._image.topic(name)
         if topic is None or not 0 <= index < len(topic.partitions):  # deleted, and perhaps created again
             self._settle(sending, key, None)
             return
@@ -214,6 +222,21 @@ class Markers:
             )
         else:
             self._pause(sending, key)
+
+    def _add_hidden(self, sending: PendingMarkers, key: Key) -> None:
+        """End the transaction in deleted topics of this name too, or it would be open after their restore."""
+        name, index = key
+        since_ms = self._clock.now_ms() - self._settings.transaction_max_timeout_ms
+        for topic in self._image.hidden_topics[name]:
+            if index >= len(topic.partitions) or (topic.name, index) in sending.hidden:
+                continue
+
+            # A hidden partition is sealed soon, and then the metadata lists its open transactions.
+            listed = topic.partitions[index].open.transactions
+            if topic.deleted_ms >= since_ms or any(each.producer_id == sending.marker.producer_id for each in listed):
+                sending.hidden.add((topic.name, index))
+                sending.due.append((topic.name, index))
+                sending.unacknowledged += 1
 
     async def _send_to(
         self, node_id: int, sending: PendingMarkers, places: Sequence[tuple[Key, MarkedPartition]]

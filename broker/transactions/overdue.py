@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import ImageReplaced
+from walrusmq.broker.metadata.restore_points import former_name
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.transactions.transaction import NONE, Identity
 from walrusmq.consensus.transport.errors import TransportError
@@ -272,7 +273,7 @@ class HangingTransactions:
             aborts=aborts,
             transactions=[
                 OpenInPartition(
-                    topic=opened.partition.topic,
+                    topic=former_name(opened.partition.topic),
                     partition=opened.partition.index,
                     producer_id=opened.producer_id,
                     producer_epoch=opened.epoch,

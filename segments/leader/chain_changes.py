@@ -4,7 +4,7 @@
 Obsolete files are removed after ``file.delete.delay.ms``, so that a running backup still finds them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 
 from walrusmq.runtime.disk.files import Files
@@ -14,14 +14,15 @@ from walrusmq.segments.log.producer_files import save_producers
 from walrusmq.segments.segment import SealedSegment, place_of
 
 
-def move_log_start(partition: Partition, offset: int) -> list[SealedSegment]:
+def move_log_start(partition: Partition, offset: int, kept_ids: Container[int] = ()) -> list[SealedSegment]:
     """Advance the log start to `offset`. Removes the sealed segments before it, and returns their metadata.
 
-    Nothing happens for an offset below the current start. The files are removed in the background.
+    Those with `kept_ids` stay, for a restore. Nothing happens for an offset below the current start. The files
+    are removed in the background.
     """
     if offset < partition.log_start_offset:
         return []
-    dropped = partition.advance_log_start(offset)
+    dropped = partition.advance_log_start(offset, kept_ids)
     if dropped:
         work = partial(_remove_segments, partition.resources.files, partition.log, dropped)
         partition.resources.removals.add(

@@ -17,7 +17,7 @@ Everything here runs on the event loop. Reads are in ``partition_reads``.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from enum import Enum
 from functools import partial
 from typing import Protocol
@@ -157,6 +157,7 @@ class Partition(ReadablePartition):
         "followers",
         "high_timestamp",
         "intake",
+        "is_hidden",
         "is_mirror",
         "is_reserved",
         "lease",
@@ -268,6 +269,7 @@ class Partition(ReadablePartition):
         self.max_message_bytes = config.max_message_bytes
         self.is_reserved = config.is_reserved
         self.is_mirror = config.is_mirror
+        self.is_hidden = config.is_hidden
         self.uses_log_append_time = config.timestamp_type is TimestampType.LOG_APPEND_TIME
         self.before_max_ms = config.timestamp_before_max_ms
         self.after_max_ms = config.timestamp_after_max_ms
@@ -397,11 +399,11 @@ class Partition(ReadablePartition):
         self.sealed = sealed
         self.next_producers = unwritten_producers
 
-    def advance_log_start(self, offset: int) -> list[SealedSegment]:
+    def advance_log_start(self, offset: int, kept_ids: Container[int] = ()) -> list[SealedSegment]:
         """Drop the sealed segments below `offset` from the chain, and return them. The caller removes their files."""
-        assert offset >= self.log_start_offset, "the log start never decreases"
+        assert offset >= self.log_start_offset, "only a restore lowers the log start"
         self.log_start_offset = offset
-        return self.chain.drop_below(offset)
+        return self.chain.drop_below(offset, kept_ids)
 
     def begin_move(self) -> None:
         """Call this before proposing the rollover of a stopped segment to another leader."""

@@ -17,6 +17,7 @@ from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
     TransactionalIdAuthorizationFailed,
+    UnknownTopicOrPartition,
 )
 from walrusmq.protocol.records.header import (
     LOG_APPEND_TIME,
@@ -77,6 +78,7 @@ class Destination(Protocol):
     max_message_bytes: int
     is_reserved: bool
     is_mirror: bool
+    is_hidden: bool
     uses_log_append_time: bool
     before_max_ms: int
     after_max_ms: int
@@ -104,6 +106,8 @@ def validate(
         return _validate_marker(partition, batch, now_ms)
     if partition.lease.is_paused:
         raise _paused(partition, batch, now_ms)
+    if partition.is_hidden:
+        raise _deleted(partition, batch, now_ms)
     if partition.is_mirror and origin is not PLACER:
         raise _mirrored(partition, batch, now_ms)
 
@@ -209,12 +213,14 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
 
     If the transaction has already ended here, nothing is written. The result then has base offset -1, and is
     acknowledged together with the producer's last marker. The same goes for a mirror, which has refused the
-    transaction's batches, and needs its offsets for the source's records.
+    transaction's batches, and needs its offsets for the source's records, and for a deleted topic.
     """
     partition.load()
     marker = read_marker(batch)
     header = parse_header(batch)
-    was_refused = partition.is_mirror and marker.producer_id not in partition.log.transactions.open
+    was_refused = (
+        partition.is_mirror or partition.is_hidden
+    ) and marker.producer_id not in partition.log.transactions.open
     if was_refused or is_late(partition.producers, marker):
         end_offset = min(partition.producers.marker_end_offset(marker.producer_id), partition.log.end_offset)
         return Appended(-1, end_offset, -1, acknowledged=False)
@@ -241,6 +247,12 @@ def _without_lease(partition: Destination, batch: memoryview, now_ms: int) -> Ka
 
 def _paused(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
     error = NotLeaderOrFollower(f"{partition} takes no records, because this node or its cluster is stopping")
+    partition.refuse(batch, error, now_ms)
+    return error
+
+
+def _deleted(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
+    error = UnknownTopicOrPartition("the topic was deleted")
     partition.refuse(batch, error, now_ms)
     return error
 

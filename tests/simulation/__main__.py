@@ -16,6 +16,7 @@ from simulation.brokers.outage_world import OutageWorld
 from simulation.brokers.settings_world import SettingsWorld
 from simulation.brokers.stop_world import StopWorld
 from simulation.brokers.store_world import StoreWorld
+from simulation.brokers.undo_world import UndoWorld
 from simulation.brokers.world import BrokerWorld
 from simulation.programs.world import ProgramWorld
 from simulation.seeds import HASH_SEED, Outcome, first_caught, run_in_processes, run_seed
@@ -33,6 +34,7 @@ def main() -> int:
     parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their replicas")
     parser.add_argument("--mistake", choices=BY_NAME, metavar="NAME", help="plant it, and stop at the first failure")
     parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
+    parser.add_argument("--undo", action="store_true", help="topics that are deleted, purged, restored and erased")
     parser.add_argument("--stops", action="store_true", help="whole clusters that stop cleanly, and are restored")
     parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")
     parser.add_argument("--growth", action="store_true", help="four to nine nodes in racks, which come and go")
@@ -48,6 +50,7 @@ def main() -> int:
     arguments.brokers |= arguments.mistake is not None
     world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World
     world = MergeWorld if arguments.merges else world
+    world = UndoWorld if arguments.undo else world
     world = StopWorld if arguments.stops else world
     world = GrowthWorld if arguments.growth else world
     world = OutageWorld if arguments.outages else world

@@ -155,7 +155,7 @@ def topic_refusal(operation: Operation, topic: str | bytes, context: Context) ->
     """Return the error if an operation on a topic is denied. An unknown topic id is always an error."""
     if isinstance(topic, str):
         return context.access.refusal(operation, TOPIC, topic)
-    known = context.node.image.topics.get(topic)
+    known = context.node.image.topic(topic)
     if known is None:
         return UnknownTopicId("there is no topic with this id")
     return context.access.refusal(operation, TOPIC, known.name)

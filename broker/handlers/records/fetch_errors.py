@@ -79,7 +79,9 @@ class FetchErrors:
 def read_refusal(topic: TopicKey, context: Context, is_replica: bool = False) -> ErrorCode | None:
     """The error for a topic that the client may not read."""
     if context.access.identity is None:
-        return None
+        image = context.node.image
+        is_gone = image.hidden_topics and isinstance(topic, bytes) and image.topic(topic) is None
+        return ErrorCode.UNKNOWN_TOPIC_ID if is_gone else None
     if is_replica:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED if context.access.refusal(CLUSTER_ACTION, CLUSTER) else None
     error = topic_refusal(READ, topic, context)

@@ -75,7 +75,8 @@ def entries_of(request: ShareRequest) -> Iterable[tuple[PartitionKey, list[Any]]
 
 def check_readable(key: PartitionKey, context: Context) -> None:
     """Raise a KafkaError unless the client may read the topic."""
-    if context.access.identity is not None and (error := topic_refusal(READ, key[0], context)) is not None:
+    is_checked = context.access.identity is not None or context.node.image.hidden_topics
+    if is_checked and (error := topic_refusal(READ, key[0], context)) is not None:
         raise error
 
 

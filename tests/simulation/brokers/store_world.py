@@ -140,6 +140,8 @@ class StoreWorld(BrokerWorld):
             chance.choice([5, 12, 1_000]) if upload_ms else 2,
             chance.choice(["batch", "batch", "never"]) if upload_ms and nodes == 1 else "batch",
         )
+        self.restore_ms = 0 if plot else self.random("restore points").choice([0, 2_000])
+        """It is short, so that the objects of deleted topics go during the run."""
         self.bucket = _Bucket(self)
         self.bucket.delay_s = 0.005
         self.checks = _Checks(self)
@@ -169,6 +171,7 @@ class StoreWorld(BrokerWorld):
             "remote.snapshot.count": 2,
             "remote.storage.upload.ms": self.plot.upload_ms,
             "transaction.state.log.num.partitions": 1,
+            "topic.restore.ms": self.restore_ms,
             "fsync": self.plot.fsync,
         }
         if self.plot.local_retention_bytes is not None:

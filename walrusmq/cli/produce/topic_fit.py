@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from walrusmq.client import Admin
 
 LIMIT = "max.message.bytes"
+LEVEL_OF_AGE_FROM_WRITING = 11
+"""A cluster that is held below this feature level may go back to a release that counts age by timestamps alone."""
 SMALL_BYTES = 512
 """A record up to this size isn't measured."""
 LARGE_BYTES = 32 << 10
@@ -165,7 +167,7 @@ async def _counts_age_from_writing(admin: Admin) -> bool:
 
     return all(
         tuple(map(int, re.findall(r"[0-9]{1,9}", node.version))) >= FIRST_TO_COUNT_FROM_WRITING
-        and node.highest_feature_level <= cluster.copies.feature_level
+        and min(node.highest_feature_level, LEVEL_OF_AGE_FROM_WRITING) <= cluster.copies.feature_level
         for node in cluster.details
     )
 

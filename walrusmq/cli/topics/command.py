@@ -1,4 +1,4 @@
-"""``walrusmq topics``: list, create, describe, change and delete topics."""
+"""``walrusmq topics``: list, create, describe, change, delete and restore topics."""
 
 import json
 from collections.abc import Callable, Sequence
@@ -402,24 +402,34 @@ async def _alter(
 
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
+@click.option("--erase", "erases", is_flag=True, help="For good: erase all restore points of these names too.")
 @yes_option("Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Servers) -> None:
-    """Delete topics with all their records."""
+async def delete(names: tuple[str, ...], erases: bool, yes: bool, as_json: bool, bootstrap: Servers) -> None:
+    """Delete topics with all their records.
+
+    With an object store, `walrusmq topics restore` can bring them back for seven days.
+    """
+    from walrusmq.cli.topics import undo
     from walrusmq.client.admin.admin import Admin
 
     names = tuple(dict.fromkeys(names))
     async with Admin(bootstrap) as admin:
+        ids = {}
         for name in names:
-            await existing(admin, name)
+            ids[name] = (await existing(admin, name)).topic_id
             if len(names) > 1 and is_protected(await readable_configs(admin, name)):
                 raise Failed(f"{name} is protected: set its {PROTECTION} to false first. Nothing was deleted")
         if not yes:
-            confirm(f"Delete {', '.join(names)} with all records?")
+            confirm(f"Delete {', '.join(names)} with all records{', for good' if erases else ''}?")
         for name in names:
             await admin.delete_topic(name)
+            if erases:
+                await undo.erase_if_kept(admin, name)
             show_result(as_json, {"topic": name, "deleted": True}, f"deleted {name}")
+            if not (erases or as_json):
+                await undo.tell_how_to_undo(admin, ids[name], name)
 
 
 def _past_moment(_: click.Context, __: click.Parameter, text: str | None) -> datetime | None:
@@ -449,6 +459,7 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
 
     A stopped group that lags continues at the first record that stays.
     """
+    from walrusmq.cli.topics import undo
     from walrusmq.cli.topics.purge import delete_records, plan_purge
     from walrusmq.cli.topics.purge_effects import move_groups, warn_of_effects
     from walrusmq.client.admin.admin import Admin
@@ -468,6 +479,79 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
             await delete_records(admin, plan)
             result = {"topic": plan.topic, "records": sum(plan.counts)}
             show_result(as_json, result, f"purged {amount_in_words(plan.counts)} from {plan.topic}")
+            if plan.starts and not as_json:
+                await undo.tell_how_to_undo(admin, plan.topic_id, plan.topic, plan.starts)
 
     if leaderless := [where for plan in plans for where in plan.leaderless]:
         raise Failed(f"without a leader, {listed(leaderless)} can't be purged. A lower retention.ms still frees a disk")
+
+
+def _moment_ms(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
+    try:
+        return None if text is None else round(parse_moment(text).timestamp() * 1000)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+@topics.command("restore")
+@click.argument("name", metavar="[TOPIC]", required=False)
+@click.option("--at", "at_ms", callback=_moment_ms, metavar="TIME", help="Undo all deletions since then, such as 2h.")
+@click.option("--as", "new_name", metavar="NAME", help="Give a deleted topic another name.")
+@yes_option("Don't ask for confirmation.")
+@json_option
+@destructive_bootstrap_option
+async def restore(
+    name: str | None, at_ms: int | None, new_name: str | None, yes: bool, as_json: bool, bootstrap: Servers
+) -> None:
+    """Bring back a deleted topic, or deleted records.
+
+    Without TOPIC, this lists what can be restored. With it, it shows its plan, and undoes the last deletion: of the
+    topic, by a purge, or by a lowered retention. Newer records stay. The cluster needs an object store.
+    """
+    from walrusmq.cli.topics import undo
+    from walrusmq.client.admin.admin import Admin
+
+    if not name and (at_ms is not None or new_name is not None):
+        raise click.UsageError("--at and --as need a TOPIC")
+
+    async with Admin(bootstrap) as admin:
+        found = await undo.find_points(admin, name or "")
+        if not name:
+            undo.show_points(found, as_json)
+            return
+
+        topic = undo.choose(found, name, at_ms)
+        target = name if new_name is None else new_name
+        await undo.restore(admin, topic, target, validate_only=True)
+        for line in undo.plan_lines(topic, target):
+            tell(line, err=True)
+        if not yes:
+            confirm("Restore?")
+
+        await undo.restore(admin, topic, target, validate_only=False)
+        show_result(as_json, undo.as_object(topic) | {"topic": target, "restored": True}, f"restored {target}")
+
+
+@topics.command("erase")
+@click.argument("name", metavar="TOPIC")
+@yes_option("Don't ask for confirmation.")
+@json_option
+@destructive_bootstrap_option
+async def erase(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None:
+    """Make a topic's deletions final.
+
+    This erases the deleted topics of that name, and the deleted records of the present one, whose other records stay.
+    The objects leave the store with the last snapshot that names them.
+    """
+    from walrusmq.cli.topics import undo
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        if not await undo.erase(admin, name, validate_only=True):
+            show_result(as_json, {"topic": name, "erased": False}, f"{name} has no restore point")
+            return
+        if not yes:
+            confirm(f"Erase what was deleted of {name}, for good?")
+
+        await undo.erase(admin, name, validate_only=False)
+        show_result(as_json, {"topic": name, "erased": True}, f"erased what was deleted of {name}")

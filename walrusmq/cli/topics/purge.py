@@ -24,6 +24,7 @@ class Purge(NamedTuple):
     """What would go from one topic."""
 
     topic: str
+    topic_id: bytes
     starts: dict[int, int]
     """The new first offset of each partition that loses records."""
     counts: list[int]
@@ -49,6 +50,7 @@ async def plan_purge(admin: Admin, topic: TopicDescription, before: datetime | N
     counts = await admin.count_records(spans, isolation_level="read_uncommitted")
     return Purge(
         topic=name,
+        topic_id=topic.topic_id,
         starts={where.partition: ends[where] for where in spans},
         counts=list(counts.values()),
         leaderless=[TopicPartition(name, part.partition) for part in topic.partitions if part.leader < 0],

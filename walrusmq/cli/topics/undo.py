@@ -1,0 +1,233 @@
+"""The work of ``walrusmq topics restore`` and ``erase``: choose among the restore points, and put them into words."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from operator import attrgetter
+from typing import Any
+
+from walrusmq.cli.output.explanations import refusal
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import Failed, show_result, tell
+from walrusmq.client.admin.admin import Admin
+from walrusmq.client.errors import ClientError
+from walrusmq.findings.wording import command
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.delete_topics import (
+    ERASE,
+    LIST,
+    RESTORE,
+    DeletedRecords,
+    DeleteTopicsRequest,
+    RestorableTopic,
+    UndoRequest,
+    UndoResponse,
+)
+from walrusmq.runtime.text.plurals import counted
+
+DELETE_TOPICS = 20
+VERSION = 6
+TIMEOUT_MS = 10_000
+SAME_PURGE_MS = 60_000
+"""A purge asks one leader after another. The partitions' deletions within this time count as one."""
+MAX_SHOWN_PARTITIONS = 10
+LAST_SHOWN_MS = 253_370_764_800_000
+"""The start of the year 9999."""
+
+
+async def _send(admin: Admin, request: UndoRequest) -> UndoResponse | None:
+    """None from a broker that has no restore points. Raises ClientError."""
+    cluster = admin._cluster
+    connection = await cluster.retry("asking for restore points", cluster.any_connection)
+    if not connection.offers(DELETE_TOPICS, VERSION):
+        return None
+    return (await admin.ask(DeleteTopicsRequest(undo=request, timeout_ms=TIMEOUT_MS), version=VERSION)).undo
+
+
+async def _ask(admin: Admin, request: UndoRequest) -> UndoResponse:
+    response = await _send(admin, request)
+    if response is None:
+        raise Failed("this broker keeps no restore points: they need WalrusMQ 0.15.0 or later")
+    if response.error_code == ErrorCode.TOPIC_ALREADY_EXISTS:
+        raise Failed(_taken_name(request.restored, request.name))
+    if response.error_code:
+        raise Failed(refusal(response.error_code, "using restore points", response.error_message))
+    return response
+
+
+def _taken_name(topic: RestorableTopic, name: str) -> str:
+    if name != topic.name:
+        return f"there is a topic {name} already: choose another name"
+
+    at = ("--at", _exactly(topic.deleted_ms))
+    beside = command("topics restore", name, *at, "--as", f"{name}-restored")
+    return (
+        f"there is a new topic {name}, perhaps because a producer has created it. To keep both, run {beside}. "
+        f"To get the name back, stop its clients, delete it, and run {command('topics restore', name, *at)}"
+    )
+
+
+async def find_points(admin: Admin, name: str) -> UndoResponse:
+    """What can be restored under a name, or under any if that is empty. Raises Failed."""
+    return await _ask(admin, UndoRequest(action=LIST, name=name))
+
+
+def choose(found: UndoResponse, name: str, at_ms: int | None) -> RestorableTopic:
+    """The topic with the records that return: all deleted since ``at_ms``, or else the last deletion. Raises Failed."""
+    if not found.topics:
+        why = found.why_none or f"{command('topics restore')} lists what can be restored"
+        raise Failed(f"{name} has no restore point: {why}")
+
+    if at_ms is None:
+        topic = max(found.topics, key=_last_deletion_ms)
+        return replace(topic, records=[] if topic.deleted_ms else _last_deletion(topic.records))
+
+    # The topic that had the name at that time is the first that was deleted afterwards, or else the present one.
+    later = [topic for topic in found.topics if not 0 < topic.deleted_ms < at_ms]
+    for topic in sorted(later, key=lambda topic: (not topic.deleted_ms, topic.deleted_ms)):
+        records = [deleted for deleted in topic.records if deleted.deleted_ms >= at_ms]
+        if topic.deleted_ms or records:
+            return replace(topic, records=records)
+    last = _moment(max(map(_last_deletion_ms, found.topics)))
+    raise Failed(f"{name} has no restore point since {_moment(at_ms)}: its last is from {last}")
+
+
+def _last_deletion_ms(topic: RestorableTopic) -> int:
+    return topic.deleted_ms or max(deleted.deleted_ms for deleted in topic.records)
+
+
+def _last_deletion(records: Sequence[DeletedRecords]) -> list[DeletedRecords]:
+    """All that one lowered retention has deleted, or each partition's part of the last purge."""
+    last = max(records, key=attrgetter("deleted_ms"))
+    alike = [deleted for deleted in records if deleted.cause == last.cause]
+    if last.cause:
+        return alike
+
+    newest = {deleted.partition: deleted for deleted in alike}
+    return [deleted for deleted in newest.values() if last.deleted_ms - deleted.deleted_ms <= SAME_PURGE_MS]
+
+
+def _deletions(records: Sequence[DeletedRecords]) -> Iterator[list[DeletedRecords]]:
+    """A topic's points by deletion, newest first."""
+    while records:
+        yield (last := _last_deletion(records))
+        taken = set(map(id, last))
+        records = [deleted for deleted in records if id(deleted) not in taken]
+
+
+def show_points(found: UndoResponse, as_json: bool) -> None:
+    """Print a line for each deletion, newest first."""
+    points = [replace(topic, records=[]) for topic in found.topics if topic.deleted_ms]
+    points += [
+        replace(topic, deleted_ms=0, records=some) for topic in found.topics for some in _deletions(topic.records)
+    ]
+    points.sort(key=_last_deletion_ms, reverse=True)
+
+    if as_json:
+        for point in points:
+            show_result(
+                as_json, as_object(point) | {"deleted_ms": _last_deletion_ms(point), "until_ms": _until_ms(point)}, ""
+            )
+    elif points:
+        rows = [[each.name, _moment(_last_deletion_ms(each)), _moment(_until_ms(each)), _what(each)] for each in points]
+        show_table(["TOPIC", "DELETED", "UNTIL", "WHAT"], rows)
+    else:
+        tell(f"Nothing can be restored{f': {found.why_none}' if found.why_none else ''}.", err=True)
+
+
+def _until_ms(topic: RestorableTopic) -> int:
+    return topic.until_ms if topic.deleted_ms else min(deleted.until_ms for deleted in topic.records)
+
+
+def _what(topic: RestorableTopic) -> str:
+    if topic.deleted_ms:
+        return f"the topic, with {counted(topic.partition_count, 'partition')}"
+    offsets = counted(sum(deleted.end_offset - deleted.first_offset for deleted in topic.records), "offset")
+    return f"{offsets}, by {'a lowered retention' if topic.records[0].cause else 'a purge'}"
+
+
+def _spans(topic: RestorableTopic) -> dict[int, tuple[int, int]]:
+    """The first and the end offset of the topic's points, by partition."""
+    spans: dict[int, tuple[int, int]] = {}
+    for deleted in topic.records:
+        first, end = spans.get(deleted.partition, (deleted.first_offset, deleted.end_offset))
+        spans[deleted.partition] = min(first, deleted.first_offset), max(end, deleted.end_offset)
+    return dict(sorted(spans.items()))
+
+
+def as_object(topic: RestorableTopic) -> dict[str, Any]:
+    """For ``--json``."""
+    spans = [{"partition": at, "first_offset": first, "end_offset": end} for at, (first, end) in _spans(topic).items()]
+    return {"topic": topic.name, "whole_topic": bool(topic.deleted_ms), "partitions": spans}
+
+
+def plan_lines(topic: RestorableTopic, name: str) -> Iterator[str]:
+    """What a restore would do."""
+    if topic.deleted_ms:
+        renamed = "" if name == topic.name else f" as {name}"
+        yield (
+            f"{topic.name}, deleted at {_moment(topic.deleted_ms)}, returns{renamed} with "
+            f"{counted(topic.partition_count, 'partition')}, its settings and its groups' offsets."
+        )
+
+    spans = list(_spans(topic).items())
+    for index, (first, end) in spans[:MAX_SHOWN_PARTITIONS]:
+        yield f"{name}-{index} gets offsets {first} to {end - 1} back."
+    if others := len(spans[MAX_SHOWN_PARTITIONS:]):
+        yield f"The same goes for {counted(others, 'more partition')}."
+    if spans:
+        yield "Newer records stay. Groups keep their offsets: one that has skipped these records needs a reset."
+
+
+async def restore(admin: Admin, topic: RestorableTopic, name: str, *, validate_only: bool) -> None:
+    """Raises Failed."""
+    await _ask(admin, UndoRequest(action=RESTORE, name=name, restored=topic, validate_only=validate_only))
+
+
+async def erase(admin: Admin, name: str, *, validate_only: bool) -> list[RestorableTopic]:
+    """End a name's restore points, and return them. Raises Failed."""
+    return (await _ask(admin, UndoRequest(action=ERASE, name=name, validate_only=validate_only))).topics
+
+
+async def erase_if_kept(admin: Admin, name: str) -> None:
+    """Like `erase`, on any broker."""
+    if await _send(admin, UndoRequest(action=LIST, name=name)) is not None:
+        await erase(admin, name, validate_only=False)
+
+
+async def tell_how_to_undo(admin: Admin, topic_id: bytes, name: str, starts: dict[int, int] | None = None) -> None:
+    """Say until when a topic's deletion can be undone, or a purge that has led to these first offsets."""
+    try:
+        found = await _send(admin, UndoRequest(action=LIST, name=name))
+    except ClientError as error:
+        tell(f"It isn't known whether this can be undone: {error}", err=True)
+        return
+    if found is None or found.error_code:
+        return
+
+    own = [topic for topic in found.topics if topic.topic_id == topic_id]
+    if starts is None:
+        untils = [topic.until_ms for topic in own if topic.deleted_ms]
+    else:
+        untils = [
+            each.until_ms for topic in own for each in topic.records if starts.get(each.partition) == each.end_offset
+        ]
+
+    if len(untils) == (1 if starts is None else len(starts)):
+        tell(f"To undo this until {_moment(min(untils))}, run {command('topics restore', name)}.", err=True)
+    else:
+        why = found.why_none or f"{name} isn't stored, has walrus.restore.ms=0, or is on a full disk"
+        tell(f"{'Part of this' if untils else 'This'} can't be undone: {why}.", err=True)
+
+
+def _local(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(min(time_ms, LAST_SHOWN_MS) // 1000, UTC).astimezone()
+
+
+def _moment(time_ms: int) -> str:
+    return f"{_local(time_ms):%Y-%m-%d %H:%M:%S %z}"
+
+
+def _exactly(time_ms: int) -> str:
+    """For ``--at``."""
+    return _local(time_ms).replace(microsecond=time_ms % 1000 * 1000).isoformat(timespec="milliseconds")
