@@ -10,6 +10,7 @@ end once it has expired. That lets its rollover use the reserve of disk space (s
 import logging
 from bisect import bisect_right
 from dataclasses import replace
+from functools import partial
 from operator import attrgetter
 
 from walrusmq.broker.metadata.commands import MoveLogStart
@@ -171,14 +172,16 @@ class Retention:
         restored_ms = topic.restored_ms
         log = partition.log
         stopped = [times.stopped] if times.stopped is not None and self._rollovers.is_stuck(partition) else []
-        start = await find_retention_start(
+        find_start = partial(
+            find_retention_start,
             times.sealed + stopped if stopped else times.sealed,
             now_ms,
-            limits_of(topic, config, now_ms),
-            0 if stopped else log.position,
-            partition.log_start_offset,
-            times.written_ms,
+            open_size=0 if stopped else log.position,
+            log_start_offset=partition.log_start_offset,
+            file_time_ms=times.written_ms,
         )
+        start = await find_start(config=limits_of(topic, config, now_ms))
+        is_by_age = start is not None and start != await find_start(config=replace(config, retention_ms=-1))
 
         # The partition may have moved, or its limits may have changed, while the files' times were being fetched.
         if partition.is_gone or partition.config != config or topic.restored_ms != restored_ms:
@@ -194,7 +197,8 @@ class Retention:
             start = min(start, partition.high_watermark)  # records beyond it aren't acknowledged, and may be retried
             oldest = times.sealed[:1]
             if start > partition.log_start_offset or (oldest and oldest[0].end_offset <= start):
-                await self._move_log_start(topic, partition, times.sealed, start)
+                command = self._command(topic, partition, start, is_by_age=is_by_age)
+                await self._move_log_start(partition, times.sealed, command)
 
         if stopped and partition.is_all_deleted:
             self._rollovers.retry_now(partition)
@@ -207,7 +211,7 @@ class Retention:
         ):
             self._rollovers.begin(partition, RolloverReason.AGE)
 
-    def _command(self, topic: TopicImage, partition: Partition, offset: int) -> MoveLogStart:
+    def _command(self, topic: TopicImage, partition: Partition, offset: int, *, is_by_age: bool) -> MoveLogStart:
         """What was written before the retention was lowered leaves a restore point."""
         command = MoveLogStart(
             topic_id=topic.id, partition=partition.index, log_start_offset=offset, restored_ms=topic.restored_ms
@@ -216,18 +220,14 @@ class Retention:
         known = topic.partitions[partition.index]
         place = len(known.deleted_segments())
         oldest = known.sealed[place] if place < len(known.sealed) else known.open
-        oldest_ms = oldest.max_timestamp if isinstance(oldest, SealedSegment) else 0
         if oldest.id < known.lowered_below_id and (point_ms := self.points.point_ms(topic)):
             command.point_ms = point_ms
             command.is_retention = True
-            config = partition.config
-            if oldest_ms < point_ms - config.retention_ms:  # otherwise the size was the reason
-                command.retention_ms = config.retention_ms
+            command.retention_ms = partition.config.retention_ms if is_by_age else -1
         return command
 
-    async def _move_log_start(
-        self, topic: TopicImage, partition: Partition, sealed: list[SealedSegment], offset: int
-    ) -> None:
+    async def _move_log_start(self, partition: Partition, sealed: list[SealedSegment], command: MoveLogStart) -> None:
+        offset = command.log_start_offset
         sizes = [segment.size_bytes for segment in sealed if segment.end_offset <= offset]
         deletion = Deletion(
             topic_id=partition.topic_id,
@@ -238,7 +238,7 @@ class Retention:
         )
 
         try:
-            await self._proposer.propose(self._command(topic, partition, offset))
+            await self._proposer.propose(command)
         except KafkaError as error:
             if (others := self._warnings.admit(self._clock.monotonic())) is not None:
                 logger.warning(

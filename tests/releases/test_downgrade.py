@@ -11,11 +11,11 @@ from support.releases.record_release import install
 from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
-HELD_LEVEL = 10
 KEYS = 40
 """Enough small segments for compaction to merge."""
 WITH_TIME_TO_STOP = f"""
@@ -28,12 +28,32 @@ raise SystemExit(main())
 """The old release's command, with the time that this version's nodes get to stop on a busy machine."""
 
 
+def delete_in_each_way(bootstrap: str, admin: Admin) -> None:
+    """At a held level, these must write nothing that the old release can't read."""
+    with Producer(bootstrap) as producer:
+        for name in ("deleted", "purged", "lowered"):
+            admin.create_topic(name, partitions=1)
+            producer.send(name, b"a record")
+
+    admin.delete_topic("deleted")
+    admin.alter_configs("lowered", {"retention.ms": "1000"})
+    purged = DeleteRecordsTopic(name="purged", partitions=[DeleteRecordsPartition(offset=1)])
+    request = DeleteRecordsRequest(topics=[purged], timeout_ms=10_000)
+    eventually(lambda: not admin.ask(request, leader=("purged", 0)).topics[0].partitions[0].error_code)
+
+
 @pytest.mark.parametrize(
-    "release",
-    ["db07ba95", *(pytest.param(each, marks=pytest.mark.soak) for each in ("5e0072b6", "ba6d1c81", "a74af07f"))],
+    ("release", "held_level"),
+    [
+        ("309c8b76", 11),
+        ("db07ba95", 10),
+        *(pytest.param(each, 10, marks=pytest.mark.soak) for each in ("5e0072b6", "ba6d1c81", "a74af07f")),
+    ],
 )
 @pytest.mark.traceback  # the old release logs one when it refuses the new level
-def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(tmp_path: Path, release: str) -> None:
+def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
+    tmp_path: Path, release: str, held_level: int
+) -> None:
     if subprocess.run(["git", "cat-file", "-e", release], check=False, capture_output=True).returncode:
         pytest.skip("this clone doesn't have the release's commit")
     old = [str(install(release, tmp_path, "store")), "-c", WITH_TIME_TO_STOP]
@@ -46,7 +66,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(tmp_path: P
         "replica.rejoin.ms": 200,
         "remote.storage.url": (tmp_path / "store").as_uri(),
         "remote.snapshot.interval.ms": 2_000,
-        "feature.level.max": HELD_LEVEL,
+        "feature.level.max": held_level,
     }
 
     numbers, table = count(), {}
@@ -79,6 +99,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(tmp_path: P
                 node.upgrade()
                 node.start()
             change_the_table(KEYS)
+            delete_in_each_way(nodes.bootstrap, admin)
             for node_id, node in nodes.nodes.items():
                 traffic.goes_on()
                 if node_id == 2:  # the old version must also replay the new one's journal and logs
@@ -90,7 +111,9 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(tmp_path: P
                 change_the_table(2)
             traffic.goes_on()
         assert read_the_table() == table
-        assert level() == HELD_LEVEL
+        assert level() == held_level
+        assert sorted(admin.list_topics()) == ["lowered", "purged", "t", "table"]
+        assert [*admin.find_offsets("purged", "earliest").values()] == [1]
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
         for node in nodes.nodes.values():
@@ -98,7 +121,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(tmp_path: P
             del node.settings["feature.level.max"]
             node.upgrade()
             node.start()
-        eventually(lambda: level() > HELD_LEVEL)
+        eventually(lambda: level() > held_level)
         assert read_the_table() == table
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
         assert node.stop() == 0, node.log_text()

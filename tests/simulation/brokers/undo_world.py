@@ -6,7 +6,7 @@ have no object that the metadata doesn't need.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -254,17 +254,13 @@ class UndoWorld(StoreWorld):
         """The transactions that commit after the deletion count too."""
 
         async def together() -> None:
-            await asyncio.gather(*(User(self, cluster).transact() for _ in range(3)))
+            with suppress(TimeoutError):  # a writer that still looks for the topic mustn't find the next one
+                async with asyncio.timeout(4):
+                    await asyncio.gather(*(User(self, cluster).transact() for _ in range(3)))
 
         writers = self.spawn(together())
         self._pause(self._chance.uniform(0.3, 1.2))
         self._hide(cluster)
-        self._pause(3)
-        self._create_beside(cluster, writers)
-
-    def _create_beside(self, cluster: Cluster, writers: asyncio.Task[None]) -> None:
-        """Writers that still look for the topic give up first, so that all their records are in the deleted one."""
-        self.clients.loop.call_soon(writers.cancel)
         self.run_until(lambda: not writers.done(), RETURNS, 50_000)
         self._create(cluster, cluster.topic)
 
@@ -334,7 +330,7 @@ UNDO_MISTAKES = (
         "a purged open segment is discarded at its seal",
         Plot(("purge_all", "undo"), nodes=3, segment_entries=1_000),
         RETURNS,
-        (Edit("broker.replication.seals:Seals.seal", " and not known.keeps_open", ""),),
+        (Edit("broker.replication.seals:Seals.roll_over", " and not known.keeps_open", ""),),
     ),
     StoreMistake(
         "a deleted topic gets no markers",

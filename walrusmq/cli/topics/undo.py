@@ -1,7 +1,7 @@
 """The work of ``walrusmq topics restore`` and ``erase``: choose among the restore points, and put them into words."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from copy import copy
 from datetime import UTC, datetime
 from operator import attrgetter
 from typing import Any
@@ -75,21 +75,27 @@ async def find_points(admin: Admin, name: str) -> UndoResponse:
 def choose(found: UndoResponse, name: str, at_ms: int | None) -> RestorableTopic:
     """The topic with the records that return: all deleted since ``at_ms``, or else the last deletion. Raises Failed."""
     if not found.topics:
-        why = found.why_none or f"{command('topics restore')} lists what can be restored"
+        why = found.why_none or "`walrusmq topics restore` lists what can be restored"
         raise Failed(f"{name} has no restore point: {why}")
 
     if at_ms is None:
         topic = max(found.topics, key=_last_deletion_ms)
-        return replace(topic, records=[] if topic.deleted_ms else _last_deletion(topic.records))
+        return _with_only(topic, [] if topic.deleted_ms else _last_deletion(topic.records))
 
     # The topic that had the name at that time is the first that was deleted afterwards, or else the present one.
     later = [topic for topic in found.topics if not 0 < topic.deleted_ms < at_ms]
     for topic in sorted(later, key=lambda topic: (not topic.deleted_ms, topic.deleted_ms)):
         records = [deleted for deleted in topic.records if deleted.deleted_ms >= at_ms]
         if topic.deleted_ms or records:
-            return replace(topic, records=records)
+            return _with_only(topic, records)
     last = _moment(max(map(_last_deletion_ms, found.topics)))
     raise Failed(f"{name} has no restore point since {_moment(at_ms)}: its last is from {last}")
+
+
+def _with_only(topic: RestorableTopic, records: list[DeletedRecords]) -> RestorableTopic:
+    chosen = copy(topic)
+    chosen.records = records
+    return chosen
 
 
 def _last_deletion_ms(topic: RestorableTopic) -> int:
@@ -117,9 +123,9 @@ def _deletions(records: Sequence[DeletedRecords]) -> Iterator[list[DeletedRecord
 
 def show_points(found: UndoResponse, as_json: bool) -> None:
     """Print a line for each deletion, newest first."""
-    points = [replace(topic, records=[]) for topic in found.topics if topic.deleted_ms]
+    points = [_with_only(topic, []) for topic in found.topics if topic.deleted_ms]
     points += [
-        replace(topic, deleted_ms=0, records=some) for topic in found.topics for some in _deletions(topic.records)
+        RestorableTopic(name=topic.name, records=some) for topic in found.topics for some in _deletions(topic.records)
     ]
     points.sort(key=_last_deletion_ms, reverse=True)
 
