@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 HIDDEN_MARK = "~"
 """Stands between the former name and the id in a hidden name. No legal name has it."""
+ID_DIGITS = 32
 HIDDEN_CONFIGS = {
     "cleanup.policy": "delete",
     "local.retention.bytes": "0",
-    "remote.storage.enable": "true",
     "retention.bytes": "-1",
     "retention.ms": "-1",
     "segment.ms": "1",
@@ -57,7 +57,7 @@ def hidden_name(name: str, topic_id: bytes) -> str:
 
 def is_hidden(name: str) -> bool:
     """Whether this name can only be that of a deleted topic, which no client may see."""
-    return HIDDEN_MARK in name
+    return name[-ID_DIGITS - 1 : -ID_DIGITS] == HIDDEN_MARK
 
 
 def former_name(name: str) -> str:

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.restore_points import is_hidden
 from walrusmq.metrics import catalogue
 
 if TYPE_CHECKING:
@@ -51,7 +52,8 @@ class ShareMetrics:
         in_flight = Counter[tuple[str, ...]]()
         if node.shares.started is not None:
             async for queue in node.slicer.each(node.shares.started.each_queue()):
-                in_flight[queue.group_id, queue.topic] += queue.in_flight
+                if not is_hidden(queue.topic):
+                    in_flight[queue.group_id, queue.topic] += queue.in_flight
         stored = await node.slicer.run(self._collect_stored_state())
         self._backlogs = await self._count_backlogs(stored) if stored else Counter()
         self._in_flight = in_flight
@@ -89,7 +91,7 @@ class ShareMetrics:
             for group in list(shard.groups.values()):
                 if isinstance(group, ShareGroup):
                     for topic_id, states in list(group.states.by_topic.items()):
-                        if (topic := self._node.image.topics.get(topic_id)) is not None:
+                        if (topic := self._node.image.topic(topic_id)) is not None:
                             indexes = range(len(topic.partitions))
                             stored += [(group.group_id, topic, index, states.get(index)) for index in indexes]
                         yield

@@ -214,7 +214,7 @@ class LocalRetention:
 
 def _is_deleted(partition: Partition, segment: SealedSegment) -> bool:
     """Whether a segment stays only for a restore point, so that the store's copy is enough."""
-    return partition.config.relies_on_store and segment.end_offset <= partition.log_start_offset
+    return segment.end_offset <= partition.log_start_offset and partition.config.relies_on_store
 
 
 async def _save_producers(partition: Partition) -> bool:

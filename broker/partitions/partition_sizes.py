@@ -1,6 +1,7 @@
 """How much of each partition is on this node: its replicas of the open segment and of sealed ones."""
 
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
@@ -29,8 +30,9 @@ def replica_size_of(topic: TopicImage, index: int, store: SegmentStore) -> Repli
     start = partition.log_start_offset
     entries = sum(tally.entries for tally in here)
     size_bytes = sum(tally.size_bytes for tally in here)
-    if here and store.holds(first := partition.sealed[0]):
-        entries -= max(0, start - first.first_offset)
+    for segment in takewhile(lambda sealed: sealed.first_offset < start, partition.sealed if here else ()):
+        if store.holds(segment):
+            entries -= min(start, segment.end_offset) - segment.first_offset
 
     opened = store.get(topic.id, index) or store.followed.get((topic.id, index))
     if opened is not None and opened.log.segment.id == partition.open.id:  # otherwise it has no open log yet

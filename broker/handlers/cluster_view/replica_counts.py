@@ -163,15 +163,15 @@ def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCou
         by_factor: dict[int, Sums] = {}
         for partition in topic.partitions:
             opened = replicas.of_open(partition, config)
-            if opened.is_under_replicated or not opened.has_leader:
+            if (opened.is_under_replicated or not opened.has_leader) and not topic.is_hidden:  # no client misses it
                 _count_open(counts, topic, opened)
             placed[partition.open.members] += 1
             sum_by_holders(partition, by_factor.setdefault(partition.copies, {}))
             yield
-        if 1 in by_factor:
+        if 1 in by_factor and not topic.is_hidden:
             counts.single_copy_topics[topic.name] = None
         asked = max(factor or min(config.min_insync_replicas or 1, USUAL_REPLICAS) for factor in by_factor)
-        if asked > 1 and not config.is_reserved:
+        if asked > 1 and not (config.is_reserved or topic.is_hidden):
             counts.asked_replicas[topic.name] = asked
         for wanted, sums in by_factor.items():
             placed.update({holders: segments for holders, (segments, _) in sums.items()})

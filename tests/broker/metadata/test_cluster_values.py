@@ -37,6 +37,7 @@ WEEK = {RETENTION: "604800000"}
 LESS_AND_MORE = {
     RETENTION: ("1000", "-1"),
     "log.retention.bytes": ("1000", "-1"),
+    "topic.restore.ms": ("0", "999999999"),
     "log.local.retention.ms": ("0", "-2"),
     "log.local.retention.bytes": ("0", "-2"),
     "log.cleanup.policy": ("compact,delete", "compact"),

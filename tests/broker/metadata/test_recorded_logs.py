@@ -63,6 +63,8 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         facts["store_snapshot_index"] = image.store.snapshot_index
     for topic in image.topics.values():
         facts[topic.name] = [topic.id.hex(), topic.configs]
+        if topic.deleted_ms or topic.restored_ms:
+            facts[f"{topic.name} is undoable"] = [topic.deleted_ms, topic.restored_ms, topic.former_configs]
         facts |= {
             f"{topic.name}/{index}": asdict(partition, dict_factory=as_recorded)
             for index, partition in enumerate(topic.partitions)

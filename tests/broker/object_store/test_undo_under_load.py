@@ -1,4 +1,4 @@
-"""Three secured nodes with a real S3 server undo a deletion and a purge, although nodes and the store fail meanwhile."""
+"""Three secured nodes with a real S3 server undo a deletion and a purge, although nodes and the store fail."""
 
 import shutil
 import socket
@@ -140,6 +140,8 @@ def test_one_command_brings_each_back_and_no_record_is_missing_or_doubled(nodes,
     for name, value in {"BOOTSTRAP": bootstrap, "USER": "ada", "PASSWORD": PASSWORD}.items():
         monkeypatch.setenv(f"WALRUS_{name}", value)
 
+    monkeypatch.setenv("SCHEMA_REGISTRY_URL", f"http://{nodes.nodes[1].settings['schema.registry.listen']}")
+
     def run(*words: str) -> str:
         command = [*installed_command(), *words]
         done = subprocess.run(command, capture_output=True, text=True, timeout=2 * PROCESS_PATIENCE_S, check=False)
@@ -152,11 +154,11 @@ def test_one_command_brings_each_back_and_no_record_is_missing_or_doubled(nodes,
 
     load = Load(bootstrap)
     offsets = {TopicPartition("orders", index): 2 + index for index in range(PARTITIONS)}
-    (schema_file := nodes.folder / "order.avsc").write_text(SCHEMA)
+    (schema_file := nodes.folder / "orders.avsc").write_text(SCHEMA)
     with Admin(bootstrap, **ADA) as admin:
         for topic in ("orders", "audit"):
             admin.create_topic(topic, partitions=PARTITIONS, configs={"walrus.segment.entries": "20"})
-        run("register", "orders", str(schema_file))
+        run("schemas", "register", str(schema_file))
 
         with load.running():
             load.goes_on()

@@ -41,7 +41,7 @@ def config(ms=-1, size=-1, compaction=None, *, is_stored=True):
 class Node:
     """Node 1, its partition t-0, and all that the workers call. A step raises the errors in its list of `failures`."""
 
-    node_id, topic_id, index, is_gone = 1, ONE, 0, False
+    node_id, topic_id, index, is_gone, log_start_offset = 1, ONE, 0, False, -1
 
     def __init__(self, bench, **settings):
         self.bench = bench.build(**settings)

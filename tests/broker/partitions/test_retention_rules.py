@@ -42,7 +42,9 @@ class Partition:
         monkeypatch.setattr(retention, "is_open_past", lambda _, before_ms: open_ms is not None and open_ms < before_ms)
         parts = bench.parts
         deletions = DeletionLog(parts.image, parts.settings)
-        self.retention = Retention(parts.clock, parts.proposer, [self], self, parts.metrics, parts.slicer, deletions)
+        self.retention = Retention(
+            parts.clock, parts.proposer, [self], self, parts.metrics, parts.slicer, deletions, parts.image, None
+        )
 
     def __str__(self):
         return "t-0"

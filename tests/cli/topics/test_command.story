@@ -450,7 +450,9 @@ $ topics list -q
 ! Cluster: 127.0.0.1:19091
 ! Delete a, b with all records? [y/N]: y
 | deleted a
+! This can't be undone: the cluster has no object store.
 | deleted b
+! This can't be undone: the cluster has no object store.
 $ topics delete c --yes --json
 | {"topic": "c", "deleted": true}
 $ topics list -q

@@ -56,6 +56,7 @@ $ topics purge orders --older-than 1h -y
 ! Group running hasn't read all that goes from orders-0. Its running consumers may then jump to the end, past the records that stay. Stop them first.
 ! Group stopped hasn't read all that goes from orders-0, and skips that.
 | purged 3 records from orders
+! This can't be undone: the cluster has no object store.
 >>> offsets("stopped"); offsets("running"); offsets("ahead")
 | orders-0@3
 | orders-0@1
@@ -67,6 +68,7 @@ $ topics purge orders -y
 ! Group stopped hasn't read all that goes from orders-0, and skips that.
 ! Group stopped may jump past the records that stay: committing for group stopped in orders-0: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). Before its consumers start, run `walrusmq groups reset stopped --topic orders:0 --to earliest -b 127.0.0.1:19091`
 | purged 2 records from orders
+! This can't be undone: the cluster has no object store.
 
 ## An open transaction is named if it loses records
 >>> start(); topic("orders", 2); topic("audit"); send("orders", "a"); send("orders", "b", 1)
@@ -83,6 +85,7 @@ $ topics purge orders -y
 ! An open transaction loses its first records in orders-1, and may commit only the rest.
 ! Wait until it has ended. It can't be named: ListTransactions failed (version)
 | purged 4 records from orders
+! This can't be undone: the cluster has no object store.
 
 ## Some topics are never purged
 >>> start(); topic("kept", walrus_deletion_protection="true"); topic("prices", cleanup_policy="compact"); topic("a")
@@ -128,6 +131,7 @@ $ consume a
 ! Cluster: 127.0.0.1:19091
 ! Delete them? [y/N]: y
 | purged 4 records from t
+! This can't be undone: the cluster has no object store.
 $ consume t -p 0
 | c
 | d
@@ -143,6 +147,7 @@ $ topics purge t --older-than 1h -y
 ~ bar: reading the timestamps of t-2: 0 (0 of None)
 ~ no bar
 | purged 1 record from t
+! This can't be undone: the cluster has no object store.
 
 ## A purge follows leaders, and says what it has left
 >>> start(); topic("t", 3); send("t", "a"); send("t", "b", 1); send("t", "c", 2)
@@ -152,6 +157,7 @@ $ topics purge t -y
 ~ 0 s: DeleteRecords (60000, [(0, 1), (1, 1)])
 ~ 0 s: DeleteRecords (60000, [(1, 1)])
 | purged 2 records from t
+! This can't be undone: the cluster has no object store.
 ! walrusmq topics purge: without a leader, t-2 can't be purged. A lower retention.ms still frees a disk
 = exit 1
 >>> send("t", "d"); refuse("DeleteRecords", "POLICY_VIOLATION", {"partition_index": 2})
@@ -166,6 +172,7 @@ $ topics purge t -y
 >>> send("t", "f"); before("DeleteRecords", lambda: send("t", "g"))
 $ topics purge t -y
 | purged 1 record from t
+! This can't be undone: the cluster has no object store.
 $ consume t
 | g
 
@@ -185,6 +192,7 @@ $ topics purge t --older-than 1h -y
 ! t-2 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
 ! t-4 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
 | purged 10 records from t
+! This can't be undone: the cluster has no object store.
 >>> admin.find_offsets("t", "earliest")
 | {TopicPartition(topic='t', partition=0): 1, TopicPartition(topic='t', partition=1): 3, TopicPartition(topic='t', partition=2): 2, TopicPartition(topic='t', partition=3): 2, TopicPartition(topic='t', partition=4): 2}
 >>> alter("Fetch", records=b"", times=2); store(3, "on"); watch("Fetch", lambda asked: asked.topics[0].partitions[0].partition)
@@ -204,3 +212,4 @@ $ topics purge t --older-than 1h -y
 ! t-4 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
 ~ 0 s: Fetch 3
 | purged 1 record from t
+! This can't be undone: the cluster has no object store.

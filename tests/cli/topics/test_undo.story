@@ -1,8 +1,8 @@
 # `walrusmq topics restore` and `erase`. (medium)
 
->>> stored = {"remote_storage_url": (folder / "store").as_uri(), "log_retention_check_interval_ms": 500}
->>> stored |= {"monitor_check_ms": 1000}
->>> (folder / "store").mkdir()
+>>> from support.external.buckets import MemoryBucket
+>>> stored = {"remote_storage_url": "file:///in-memory", "bucket": MemoryBucket()}
+>>> stored |= {"monitor_check_ms": 1000, "log_retention_check_interval_ms": 500}
 
 ## A deleted topic returns with its records, settings and offsets
 >>> start(**stored); topic("orders", 2, retention_ms=5000); send("orders", "abc"); commit("billing", orders=[2, 0])
@@ -32,7 +32,7 @@ $ topics restore orders
 >>> sleep(2); offsets("billing")
 | orders-0@2 orders-1@0
 >>> admin.share_group_offsets("workers")
-| raises AttributeError: 'coroutine' object has no attribute 'items'
+| {TopicPartition(topic='orders', partition=0): SharePosition(start_offset=1, backlog=2, in_flight=0)}
 $ consume orders
 | a
 | b
@@ -70,7 +70,6 @@ $ consume old
 | a
 | b
 | c
-= after 1 s
 
 ## Only the last purge is undone, unless a time is given
 >>> start(**stored); topic("orders"); send("orders", "ab")
@@ -78,14 +77,13 @@ $ topics purge orders -y
 | purged 2 records from orders
 ! To undo this until 2026-02-07 12:00:00 +0000, run `walrusmq topics restore orders -b 127.0.0.1:19091`.
 >>> sleep(100); send("orders", "cd")
-| raises RuntimeError: Event loop stopped before Future completed.
 $ topics purge orders -y
 | purged 2 records from orders
-! To undo this until 2026-02-07 12:02:00 +0000, run `walrusmq topics restore orders -b 127.0.0.1:19091`.
+! To undo this until 2026-02-07 12:01:40 +0000, run `walrusmq topics restore orders -b 127.0.0.1:19091`.
 >>> send("orders", "e")
 $ topics restore
 | TOPIC   DELETED                    UNTIL                      WHAT
-| orders  2026-01-31 12:02:00 +0000  2026-02-07 12:02:00 +0000  2 offsets, by a purge
+| orders  2026-01-31 12:01:40 +0000  2026-02-07 12:01:40 +0000  2 offsets, by a purge
 | orders  2026-01-31 12:00:00 +0000  2026-02-07 12:00:00 +0000  2 offsets, by a purge
 $ topics restore orders --as other
 ! walrusmq topics restore: orders isn't deleted: only its deleted records can return, and only into it
@@ -99,12 +97,12 @@ $ consume orders
 | d
 | e
 $ topics restore orders --at 30s -y
+! walrusmq topics restore: orders has no restore point since 2026-01-31 12:01:10 +0000: its last is from 2026-01-31 12:00:00 +0000
+= exit 1
+$ topics restore orders --at 1h -y
 ! orders-0 gets offsets 0 to 1 back.
 ! Newer records stay. Groups keep their offsets: one that has skipped these records needs a reset.
 | restored orders
-$ topics restore orders --at 1h -y
-! walrusmq topics restore: orders has no restore point: `walrusmq topics restore -b 127.0.0.1:19091` lists what can be restored
-= exit 1
 $ consume orders
 | a
 | b

@@ -18,6 +18,7 @@ from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, Re
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds, allocate_ids
 from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.point_keeper import PointKeeper
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.server.handling import EncodedResponse
@@ -88,6 +89,7 @@ class FakePartition:
     leader_epoch: int = 0
     may_be_deposed: bool = False
     may_have_moved: bool = False
+    is_hidden: bool = False
     records: list[tuple[int, int]] = field(default_factory=list)
     """Timestamp and offset of each record."""
     epoch_ends: dict[int, tuple[int, int]] = field(default_factory=dict)
@@ -139,6 +141,7 @@ class FakeNode:
         self.view = ViewState(self.image)
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self.led: Any = LedPartitions(self.me, self.image, self.settings, *[cast(Any, None)] * 5)
+        self.points = PointKeeper(cast(Any, self), self.led, self.store)
         self.refusals: list[KafkaError] = []
         """Errors that the next proposals raise instead of being applied."""
         self.proposed: list[Any] = []

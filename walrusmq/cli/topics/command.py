@@ -206,11 +206,13 @@ async def existing(admin: Admin, name: str) -> TopicDescription:
 
 async def delete_scratch(admin: Admin, name: str) -> None:
     """Delete a topic that a command has made for itself, or say that it stays."""
+    from walrusmq.cli.topics.undo import erase_if_kept
     from walrusmq.client.errors import BrokerError
     from walrusmq.protocol.error_codes import ErrorCode
 
     try:
         await admin.delete_topic(name)
+        await erase_if_kept(admin, name)
     except BrokerError as error:
         if error.code is not ErrorCode.TOPIC_DELETION_DISABLED:
             raise

@@ -197,8 +197,9 @@ async def erase(admin: Admin, name: str, *, validate_only: bool) -> list[Restora
 
 async def erase_if_kept(admin: Admin, name: str) -> None:
     """Like `erase`, on any broker."""
-    if await _send(admin, UndoRequest(action=LIST, name=name)) is not None:
-        await erase(admin, name, validate_only=False)
+    response = await _send(admin, UndoRequest(action=ERASE, name=name))
+    if response is not None and response.error_code:
+        raise Failed(refusal(response.error_code, f"erasing {name}", response.error_message))
 
 
 async def tell_how_to_undo(admin: Admin, topic_id: bytes, name: str, starts: dict[int, int] | None = None) -> None:

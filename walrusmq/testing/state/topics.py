@@ -53,5 +53,6 @@ async def delete_quotas(node: Services) -> None:
 async def delete_topics(node: Services) -> None:
     """Delete all topics except internal ones."""
     topics = [topic for topic in node.image.topics.values() if not is_internal(topic.name)]
-    await asyncio.gather(*(node.proposer.propose(DeleteTopic(topic_id=topic.id)) for topic in topics))
+    commands = [DeleteTopic(topic_id=topic.id, deleted_ms=topic.deleted_ms) for topic in topics]
+    await asyncio.gather(*map(node.proposer.propose, commands))
     await node.proposer.others_have_applied()
