@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
+from urllib.parse import quote
 
 import pytest
 from support.external.buckets import s3_settings, seaweed_server
@@ -140,7 +141,9 @@ def test_one_command_brings_each_back_and_no_record_is_missing_or_doubled(nodes,
     for name, value in {"BOOTSTRAP": bootstrap, "USER": "ada", "PASSWORD": PASSWORD}.items():
         monkeypatch.setenv(f"WALRUS_{name}", value)
 
-    monkeypatch.setenv("SCHEMA_REGISTRY_URL", f"http://{nodes.nodes[1].settings['schema.registry.listen']}")
+    monkeypatch.setenv(
+        "SCHEMA_REGISTRY_URL", f"http://ada:{quote(PASSWORD)}@{nodes.nodes[1].settings['schema.registry.listen']}"
+    )
 
     def run(*words: str) -> str:
         command = [*installed_command(), *words]
