@@ -33,7 +33,7 @@ from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, RestoreTopic, SetConfigs
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
@@ -418,7 +418,7 @@ class Node:
             if self.services.logins is not None:
                 self.services.logins.revoke_removed()
             self._ports.follow_rules(has_new_quotas=True)
-        elif isinstance(command, ChangeAcls | SetQuotas):
+        elif isinstance(command, ChangeAcls | SetQuotas | RestoreTopic):  # under a new name, an id has other rules
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
             self.services.logins.revoke_removed(command.name)
