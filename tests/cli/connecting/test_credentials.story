@@ -93,3 +93,4 @@ $ topics delete t -y --command-config wrong
 >>> alter("Metadata", cluster_id="one")
 $ topics delete t -y --command-config p
 | deleted t
+! This can't be undone: the cluster has no object store.

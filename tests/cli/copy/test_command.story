@@ -293,6 +293,7 @@ $ copy w --to 127.0.0.1:19099 -f
 >>> topic("old", retention_ms=9_000_000); send("old", "ab", ago_s=100); send("old", "c", ago_s=50); send("old", "d")
 $ topics purge old --older-than 1m -y
 | purged 2 records from old
+! This can't be undone: the cluster has no object store.
 >>> alter("DescribeCluster", details=[])
 $ copy old --to 127.0.0.1:19099
 ! walrusmq copy: the records of old-0 would get other offsets: only WalrusMQ can skip offsets, and the target is another broker, such as Kafka. Add --renumber to accept new offsets. Groups are then adjusted, but a program that stores its own offsets, as Spark and Flink do, must start afresh
@@ -310,6 +311,7 @@ $ produce old x y z -b 127.0.0.1:19099
 | sent 3 records to old
 $ topics purge old -y -b 127.0.0.1:19099
 | purged 3 records from old
+! This can't be undone: the cluster has no object store.
 $ copy old --to 127.0.0.1:19099
 ! walrusmq copy: the records of old-0 would get other offsets: old-0 on the target has had other records up to offset 2. Add --renumber to accept new offsets. Groups are then adjusted, but a program that stores its own offsets, as Spark and Flink do, must start afresh
 = exit 1

@@ -213,6 +213,7 @@ $ groups reset billing --by -6 -p 0
 $ topics purge orders --older-than 1h -y
 ! Group billing hasn't read all that goes from orders-0, and skips that.
 | purged 2 records from orders
+! This can't be undone: the cluster has no object store.
 $ groups reset billing --by -1 -p 0 -n
 ! A move by -1 is out of range in orders-0: the nearest offset is used.
 | TOPIC   PARTITION  BEFORE  AFTER

@@ -9,17 +9,19 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Any
+from unittest.mock import patch
 
 from simulation.brokers.disk import TOPICS
 from simulation.brokers.mistakes import Edit, _edited
-from simulation.brokers.store_users import MARK, Cluster, User, committed_batches
+from simulation.brokers.store_users import MARK, TRANSACTION_MS, Cluster, User, committed_batches
 from simulation.brokers.store_world import Plot, StoreMistake, StoreWorld
 from simulation.events import US_PER_S
 from simulation.violations import Violation
 
 from walrusmq.broker.object_store.scans import objects_of
+from walrusmq.broker.replication.seals import Seal, Seals
 from walrusmq.cli.topics.undo import choose
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, NotEnoughReplicas
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.delete_topics import ERASE, LIST, RESTORE, DeleteTopicsRequest, UndoRequest
@@ -36,7 +38,8 @@ NEEDED = "no object that a topic or a restore point needs is removed"
 CLEARED = "no object or file is left behind for good"
 
 ACTIONS = (
-    "write", "transact", "delete", "delete", "delete_in_transactions", "purge", "purge_all", "lower_retention", "undo",
+    "write", "transact", "delete", "delete", "delete_in_transactions", "purge", "purge_all", "purge_and_fail_seal",
+    "lower_retention", "undo",
     "undo", "undo", "undelete", "undelete", "erase", "outage", "crash", "stumble", "store_outage", "wait",
 )  # fmt: skip
 MAX_PURGES = 8
@@ -143,12 +146,13 @@ class UndoWorld(StoreWorld):
         return {segment.stored_key for chain in chains for page in objects_of(chain) for segment in page}
 
     def _check_records(self, cluster: Cluster) -> None:
+        if self._needed:
+            raise Violation(NEEDED, str(sorted(self._needed)))
+
         found: dict[int, bytes] = {}
         self._do(Operator(self, cluster).read_offsets(found), RETURNS)
         self.statistics.records_read += len(found)
         marks = set(found.values())
-        if self._needed:
-            raise Violation(NEEDED, str(sorted(self._needed)))
         if lost := cluster.owed - marks:
             raise Violation(RETURNS, f"{cluster.topic} lacks {sorted(lost)}")
         if strange := marks & set().union(*self._life.purges) or marks - cluster.known:
@@ -262,6 +266,9 @@ class UndoWorld(StoreWorld):
         self._pause(self._chance.uniform(0.3, 1.2))
         self._hide(cluster)
         self.run_until(lambda: not writers.done(), RETURNS, 50_000)
+        self._pause(2 * TRANSACTION_MS / 1000)
+        if hanging := cluster.image.topics[self._life.topic_id].partitions[0].open.transactions:
+            raise Violation(RETURNS, f"the deleted topic still has {hanging}")
         self._create(cluster, cluster.topic)
 
     def purge(self, cluster: Cluster, quiet_s: float = 0) -> None:
@@ -275,6 +282,21 @@ class UndoWorld(StoreWorld):
     def purge_all(self, cluster: Cluster) -> None:
         """Nothing is written afterwards, so retention seals a segment whose records are all deleted."""
         self.purge(cluster, quiet_s=3)
+
+    def purge_and_fail_seal(self, cluster: Cluster) -> None:
+        """Only the retry of a seal may discard the segment."""
+        gather = Seals._gather_holders
+        failed = set()
+
+        async def fail_once(seals: Seals, seal: Seal, needed: int) -> list[int]:
+            holders = await gather(seals, seal, needed)
+            if (key := (seal.topic_id, seal.sealed.id)) not in failed:
+                failed.add(key)
+                raise NotEnoughReplicas("a follower has answered too late")
+            return holders
+
+        with patch.object(Seals, "_gather_holders", fail_once):
+            self.purge_all(cluster)
 
     def lower_retention(self, cluster: Cluster) -> None:
         """Retention deletes all records, bit by bit, before anybody notices."""
@@ -328,15 +350,15 @@ class UndoWorld(StoreWorld):
 UNDO_MISTAKES = (
     StoreMistake(
         "a purged open segment is discarded at its seal",
-        Plot(("purge_all", "undo"), nodes=3, segment_entries=1_000),
+        Plot(("purge_and_fail_seal", "undo"), nodes=3, upload_ms=1_000, segment_entries=1_000),
         RETURNS,
         (Edit("broker.replication.seals:Seals.roll_over", " and not known.keeps_open", ""),),
     ),
     StoreMistake(
-        "a deleted topic gets no markers",
-        Plot(("delete_in_transactions",) * 3),
+        "a restore point keeps no segment",
+        Plot(("purge_all", "undo")),
         RETURNS,
-        (Edit("broker.transactions.markers:Markers._route", "if name in self._image.hidden_topics:", "if False:"),),
+        (Edit("broker.metadata.image_parts:PartitionImage.move_log_start", "self.keeps(segment)", "False"),),
     ),
     StoreMistake(
         "the sweeper overlooks deleted topics",
@@ -347,6 +369,11 @@ UNDO_MISTAKES = (
                 "broker.object_store.sweeper:Sweeper._sweep",
                 "self._image.topics.values()",
                 "self._image.visible_topics()",
+            ),
+            Edit(
+                "broker.object_store.snapshots:Snapshots.find_unprotected_keys",
+                "if not keys:\n            return []",
+                "if True:\n            return keys",
             ),
             Edit("broker.object_store.scans:partition_at", "image.topics.get(topic_id)", "image.topic(topic_id)"),
         ),
