@@ -6,16 +6,18 @@ that FastStream calls.
 """
 
 import ssl
-from collections.abc import Callable
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Iterable
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any
 
 from walrusmq._extras import the_extra
 from walrusmq.client import Admin, BrokerError, Producer
+from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
 from walrusmq.protocol.error_codes import ErrorCode
 
 try:
     import aiokafka.partitioner
+    from faststream import AckPolicy
     from faststream.kafka import KafkaBroker
     from faststream.kafka.helpers.admin import AdminService, CreateResult
 except ModuleNotFoundError as error:
@@ -23,7 +25,7 @@ except ModuleNotFoundError as error:
     raise
 
 from walrusmq.faststream.consumer_driver import ConsumerDriver, MarkHandled
-from walrusmq.faststream.options import pick, refuse
+from walrusmq.faststream.options import note_stated_policy, pick, refuse
 from walrusmq.faststream.producer_driver import ProducerDriver
 
 __all__ = ["WalrusBroker"]
@@ -43,7 +45,49 @@ PRODUCER = ("compression_type", "linger_ms", "key_serializer", "value_serializer
 
 
 class WalrusBroker(KafkaBroker):
-    """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker."""
+    """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker.
+
+    Unless a subscriber has an ``ack_policy``, a message whose handler or publisher fails isn't committed. It is
+    treated as in `Consumer.process`.
+
+    Args:
+        bootstrap_servers: The address of a broker, or a list of them.
+        retries: How many more attempts a message gets before it becomes a dead letter.
+        retry_delay_ms: The first pause between two attempts. The pauses double up to ten seconds.
+        outage_ms: The pause before the last retry, if it shall be longer.
+        outage_errors: The exceptions that are no message's fault. They use up no retry.
+        dead_letter: The topic for the dead letters. Without it, a group retries a message until it succeeds.
+        **kwargs: The other arguments of ``KafkaBroker``.
+    """
+
+    def __init__(
+        self,
+        bootstrap_servers: str | Iterable[str] = "localhost",
+        *,
+        retries: int = 0,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
+        outage_ms: int | None = None,
+        outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
+        **kwargs: Any,
+    ) -> None:
+        self._policy = Policy.of(
+            retries=retries,
+            retry_delay_ms=retry_delay_ms,
+            outage_ms=outage_ms,
+            outage_errors=outage_errors,
+            dead_letter=dead_letter,
+        )
+        super().__init__(bootstrap_servers, **kwargs)
+
+    if not TYPE_CHECKING:  # hidden, so that type checkers keep FastStream's overloads
+
+        @wraps(KafkaBroker.subscriber)
+        def subscriber(self, *args: Any, **kwargs: Any) -> Any:
+            subscriber = super().subscriber(*args, **kwargs)
+            if isinstance(kwargs.get("ack_policy"), AckPolicy):
+                note_stated_policy(subscriber)
+            return subscriber
 
     async def _connect(self) -> Callable[..., Any]:
         options = self._connection_kwargs
@@ -61,7 +105,9 @@ class WalrusBroker(KafkaBroker):
             await config.admin.connect(**connection)
         if MarkHandled not in config.broker_middlewares:
             self.insert_middleware(MarkHandled)
-        builder = config.builder = partial(ConsumerDriver, connection, client_rack=getattr(config, "client_rack", None))
+
+        rack = getattr(config, "client_rack", None)
+        builder = config.builder = partial(ConsumerDriver, connection, self._policy, client_rack=rack)
         return builder
 
 

@@ -1,17 +1,17 @@
 """The consumer: reads records from topics, and tracks its position in each partition."""
 
 import asyncio
-import contextlib
 import logging
 import re
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from types import TracebackType
 from typing import Any, Literal, Self
 
-from walrusmq.client.consumer.attempts import CURRENT_RECORD, Attempts, ErrorTypes, check_error_types
-from walrusmq.client.consumer.dead_letters import DeadLetters
+from walrusmq.client.consumer.attempts import CURRENT_RECORD, Attempts
+from walrusmq.client.consumer.dead_letters import open_dead_letters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
@@ -21,7 +21,7 @@ from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, D
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
 from walrusmq.client.consumer.group.membership import Group, GroupSettings
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
-from walrusmq.client.consumer.loops import Loop
+from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.preferred_replicas import check_rack
 from walrusmq.client.consumer.progress import Holder
@@ -31,10 +31,12 @@ from walrusmq.client.consumer.transactional_offsets import Consumed
 from walrusmq.client.consumer.window import LANE_OF
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
+from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
 )
+from walrusmq.client.loop_stops import IsStopped
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
@@ -43,7 +45,6 @@ from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.process_calls import ProcessCalls
-from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer, for_client
 
@@ -75,7 +76,7 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
             them.
         *topics: The topics to read, each as a separate argument.
         pattern: Also read the topics whose whole names match this regular expression, including topics that are created
-            later.
+            later. It never matches internal topics, or a queue's dead letters in ``dlq.share.*``.
         group: The consumer group to join. Without a group, the consumer reads all partitions and commits nothing.
         group_protocol: ``"classic"``, or ``"consumer"`` for the protocol of KIP-848. ``"auto"`` chooses ``"consumer"``
             if the broker supports it, unless you set ``assignors``, ``session_timeout_ms`` or ``group_instance_id``.
@@ -329,29 +330,35 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         return set(self._require_reader().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._begin_loop(self._present_each(self._each()))
+        return SharedIterator(self._present_each(self._each()), self._begin_loop)
 
-    def _each(self) -> AsyncGenerator[Record]:
-        return self._begin_read().each(self._calls.loops.watch())
+    def _each(self) -> Source[Record]:
+        watch = cache(self._calls.loops.watch)
+        return lambda: self._begin_read().each(watch())
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return Loop(self._present_each(self._until(until)), self._begin_loop)
+        return Loop(self._present_each(self._each_until(until)), self._begin_loop)
 
-    async def _until(self, until: str) -> AsyncGenerator[Record]:
+    def _each_until(self, until: str) -> Source[Record]:
         _check_until(until)
+        return partial(self._read_to_end, cache(Reader.forget_ends))
+
+    async def _read_to_end(self, forget_ends_once: Callable[[Reader], None]) -> AsyncGenerator[Record]:
         stops = self._calls.loops
-        async for record in self._begin_read().each_until_end():
+        reader = self._begin_read()
+        forget_ends_once(reader)
+
+        async for record in reader.each_until_end():
             if stops.is_due:
                 stops.warn_of_ignoring('read(until="end")')
             yield record
 
-    def _begin_loop[T](self, iterator: T) -> T:
+    def _begin_loop(self, iterator: object) -> None:
         reader = self._begin_read()
         self._cluster.check_caller()
         if self._member is not None:
             reader.progress.begin_loop(iterator)
-        return iterator
 
     def _give_back(self, holder: Holder) -> None:
         if self._reader is not None:
@@ -374,24 +381,29 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         ...         consumer.stop_processing()
         1
         """
+        return Loop(self._each_batch(max_records, max_wait_ms, max_bytes), self._begin_loop)
+
+    def _each_batch(
+        self, max_records: int | None, max_wait_ms: float | None, max_bytes: int | None
+    ) -> Source[list[Record[K, V]]]:
         if max_records is not None:
             check_positive(max_records=max_records)
+        watch = cache(self._calls.loops.watch)
 
         if max_wait_ms is not None:
-            return Loop(self._gather(BatchLimits.of(max_records, max_wait_ms, max_bytes)), self._begin_loop)
+            limits = BatchLimits.of(max_records, max_wait_ms, max_bytes)
+            return lambda: self._gather(limits, watch())
         if max_bytes is not None:
             raise ValueError("max_bytes needs max_wait_ms: pass max_wait_ms=0 for batches that don't wait")
-        return Loop(self._batches(max_records), self._begin_loop)
+        return lambda: self._batches(max_records, watch())
 
-    async def _gather(self, limits: BatchLimits) -> AsyncGenerator[list[Record[K, V]]]:
+    async def _gather(self, limits: BatchLimits, is_stopped: IsStopped) -> AsyncGenerator[list[Record[K, V]]]:
         gatherer = Gatherer(self._begin_read(), limits, None if self._is_plain else self._deserializers)
-        is_stopped = self._calls.loops.watch()
         while records := await gatherer.next_batch(is_stopped):
             yield records
             self._begin_read()
 
-    async def _batches(self, max_records: int | None) -> AsyncGenerator[list[Record[K, V]]]:
-        is_stopped = self._calls.loops.watch()
+    async def _batches(self, max_records: int | None, is_stopped: IsStopped) -> AsyncGenerator[list[Record[K, V]]]:
         while True:
             position = await self._begin_read().poll(is_stopped=is_stopped)
             if position is None and is_stopped():
@@ -444,8 +456,8 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
             return records
         return self._deserializers.of_all(records, self._position(TopicPartition(*records[0][:2])))
 
-    def _present_each(self, records: AsyncGenerator[Record]) -> AsyncGenerator[Record[Any, Any]]:
-        return records if self._is_plain else self._deserialize_each(records)
+    def _present_each(self, source: Source[Record]) -> Source[Record[Any, Any]]:
+        return source if self._is_plain else lambda: self._deserialize_each(source())
 
     async def _deserialize_each(self, records: AsyncIterator[Record]) -> AsyncGenerator[Record[Any, Any]]:
         async for record in records:
@@ -461,8 +473,10 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         concurrency: int = 1,
         order: str = "key",
         retries: int = 0,
-        dead_letter: str | None = None,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
+        outage_ms: int | None = None,
         outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
         until: str | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
@@ -471,9 +485,11 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         Records with the same key are handled in order, and so are the keyless records of a partition.
         ``order="partition"`` keeps all records of a partition in order, and ``"none"`` keeps no order.
 
-        If ``handle`` raises, it is retried up to ``retries`` times. Then the record is sent to the topic
-        ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
-        is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
+        If ``handle`` raises, it is retried up to ``retries`` times. The first pause is ``retry_delay_ms``, and the
+        pauses double up to ten seconds. With ``outage_ms``, they grow to that instead. Then the record is sent to the
+        topic ``dead_letter``, with headers that say where it came from, which group failed, and why. Without such a
+        topic, the error is raised here. Only what was handled is committed, and the next call begins there. So no
+        record is skipped.
 
         If the consumer also reads ``dead_letter``, a record that fails there again stays there. But if it names that
         topic, and not just its pattern matches it, it is a retry topic: a record is sent to it up to 20 times,
@@ -492,23 +508,27 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         ...     await consumer.process(greet, concurrency=32, retries=3, until="end")
         hello, b'hello'
         """
-        if order not in LANE_OF or concurrency < 1 or retries < 0:
-            raise ValueError(
-                f"order must be one of {', '.join(LANE_OF)}; concurrency must be at least 1, retries at least 0"
-            )
+        if order not in LANE_OF or concurrency < 1:
+            raise ValueError(f"order must be one of {', '.join(LANE_OF)}; concurrency must be at least 1")
         if not stop_timeout_ms >= 0:
             raise ValueError(f"stop_timeout_ms can't be negative, but is {stop_timeout_ms}")
         if until is not None:
             _check_until(until)
         check_handler(handle)
-        outage_errors = check_error_types(outage_errors)
+        policy = Policy.of(
+            retries=retries,
+            retry_delay_ms=retry_delay_ms,
+            outage_ms=outage_ms,
+            outage_errors=outage_errors,
+            dead_letter=dead_letter,
+        )
 
         reader = self._begin_read()
         self._cluster.check_caller()
         if self._member is not None:
             reader.progress.repeat_unfinished()
 
-        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, retries, outage_errors)
+        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, policy)
         rules = Rules(
             concurrency=concurrency,
             order=order,
@@ -518,17 +538,17 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         )
         dispatcher = Dispatcher(reader, attempts, rules)
 
-        async with contextlib.AsyncExitStack() as stack:
-            stack.enter_context(self._calls.track(dispatcher))
-            if dead_letter is not None:
-                producer = await stack.enter_async_context(Producer(**self._connecting))
-                attempts.dead_letters = DeadLetters(producer, dead_letter, self._subscription, reader.fetcher.positions)
+        letters = open_dead_letters(
+            self._connecting, dead_letter, self._subscription, reader.fetcher.positions, group=self._group_id
+        )
 
-            try:
-                await dispatcher.run(self._closing)
-            except Unreadable as error:
-                self._note_unreadable(error)
-                raise
+        with self._calls.track(dispatcher):
+            async with letters as attempts.dead_letters:
+                try:
+                    await dispatcher.run(self._closing)
+                except Unreadable as error:
+                    self._note_unreadable(error)
+                    raise
 
     def _note_unreadable(self, error: Unreadable) -> None:
         assert self._reader is not None
