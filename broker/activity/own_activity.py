@@ -298,7 +298,7 @@ class OwnActivity:
         found = []
         subscribed = group.subscribed_topics()
         for topic_id, states in list(group.states.by_topic.items()):
-            if (topic := self._node.image.topics.get(topic_id)) is None:
+            if (topic := self._node.image.topic(topic_id)) is None:
                 continue
 
             found.append(offsets := ShareOffsets(topic=topic.name, is_dropped=is_dropped(topic.name, subscribed)))

@@ -26,8 +26,16 @@ from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, SetConfigs
+from walrusmq.broker.metadata.commands import (
+    CreatePartitions,
+    CreateTopic,
+    DeleteTopic,
+    HideTopic,
+    RestoreTopic,
+    SetConfigs,
+)
 from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.metadata.restore_points import former_name
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -334,8 +342,8 @@ class GroupCoordinator:
             self.read_limits()
             self.rules.read_settings()
 
-        if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):
-            self.rules.topics.add(change.result_as(TopicImage).name)
+        if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic | HideTopic | RestoreTopic):
+            self.rules.topics.add(former_name(change.result_as(TopicImage).name))
         elif isinstance(command, SetConfigs) and any(config.name == TAKES_DEAD_LETTERS for config in command.configs):
             self.rules.topics.add(command.name)
         elif change.affects_everything or isinstance(command, ChangeAcls):  # patterns may find other topics now
@@ -348,5 +356,5 @@ class GroupCoordinator:
                     if isinstance(group, ShareGroup):
                         group.topic_created(command.name, command.topic_id)
 
-        if change.affects_everything or isinstance(command, DeleteTopic):
+        if change.affects_everything or isinstance(command, DeleteTopic | HideTopic | RestoreTopic):
             self._sweep(self.shards.loaded)

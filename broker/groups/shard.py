@@ -7,6 +7,7 @@ change to offsets is written first, and applied in memory once it is acknowledge
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, OldConnection, Pause, Reply, Work, Write
@@ -36,6 +37,8 @@ from walrusmq.broker.groups.reset_fences import ResetFences
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share.share_records import StoredShareGroup
 from walrusmq.broker.groups.silent_members import SilentMembers
+from walrusmq.broker.metadata.image import TopicImage
+from walrusmq.broker.metadata.restore_points import is_hidden
 from walrusmq.protocol.dead_letters import RedriveCursor
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
@@ -92,6 +95,8 @@ class GroupShard:
         self.pending = PendingOffsets(limits.memory)
         self.silent = SilentMembers(self.groups, self.effects, limits.max_record_bytes)
         self.fences = ResetFences(self.effects)
+        self.has_strays = False
+        """Whether an offset that the present sweep has passed may be stored under a former name of its topic."""
         self.may_be_stale = False
         """Whether there may be offsets of topics that have been deleted."""
         self._stored: dict[str, GroupMetadataValue | StoredGroup | None] = {}
@@ -302,13 +307,59 @@ class GroupShard:
     def get_committed_offsets(self, group_id: str) -> OffsetsByTopic:
         """A group's committed offsets in topics that still exist; empty if there is no such group."""
         held = self.offsets.of(group_id)
-        if not self.may_be_stale:
+        if not self.may_be_stale and not (self.image.hidden_topics and any(map(is_hidden, held))):
             return held
-        present = {
-            topic: {index: committed for index, committed in partitions.items() if not self._is_stale(topic, committed)}
-            for topic, partitions in held.items()
-        }
-        return {topic: partitions for topic, partitions in present.items() if partitions}
+
+        present: dict[str, dict[int, CommittedOffset]] = {}
+        for topic, partitions in held.items():
+            for index, committed in partitions.items():
+                owner = self._topic_of(topic, committed)
+                if owner is not None and not owner.is_hidden:
+                    found = present.setdefault(owner.name, {})
+                    if index not in found or self._replaces(owner.name, committed, found[index]):
+                        found[index] = committed
+        return present
+
+    def find_strays(self, group_id: str) -> dict[TopicPartition, CommittedOffset]:
+        """The offsets that must be stored again because their topic was hidden or restored, by their new keys.
+
+        Under its hidden name, an offset is safe from the commits for a new topic with the old name.
+        """
+        held = self.offsets.of(group_id)
+        strays = {}
+        for topic, partitions in held.items():
+            for index, committed in partitions.items():
+                owner = self._topic_of(topic, committed)
+                if owner is not None and owner.name != topic and not self._has_moved(held, owner, index, committed):
+                    strays[owner.name, index] = committed._replace(topic_id=owner.id, owner="")
+        return strays
+
+    def is_committing(self, group_id: str) -> bool:
+        """Whether a commit of the group is being stored."""
+        return group_id in self._commits_in_flight
+
+    def _has_moved(self, held: OffsetsByTopic, owner: TopicImage, index: int, stray: CommittedOffset) -> bool:
+        there = held.get(owner.name, {}).get(index)
+        return there is not None and not self._replaces(owner.name, stray, there)
+
+    def _replaces(self, topic: str, new: CommittedOffset, old: CommittedOffset) -> bool:
+        return self._is_stale(topic, old) or new.commit_ms > old.commit_ms
+
+    def _topic_of(self, topic: str, committed: CommittedOffset) -> TopicImage | None:
+        """The topic that an offset belongs to, even if it is hidden or has another name by now."""
+        if committed.topic_id != ZERO_UUID:
+            return self.image.topics.get(committed.topic_id)
+        hidden = self.image.hidden_topics.get(topic, ())
+        return self.image.topics_by_name.get(topic) or max(hidden, key=attrgetter("deleted_ms"), default=None)
+
+    def _admits(self, topic: str, committed: CommittedOffset) -> bool:
+        """Whether an offset that has just been stored counts. It does if its topic was only hidden meanwhile."""
+        if not self._is_stale(topic, committed):
+            return True
+        if self._topic_of(topic, committed) is None:
+            return False
+        self.may_be_stale = self.has_strays = True
+        return True
 
     def _room_for(
         self, group_id: str, committed: Mapping[TopicPartition, CommittedOffset], origin: Origin | None
@@ -366,7 +417,7 @@ class GroupShard:
             if group_id not in self.groups:
                 self.make(group_id, owner, now_ms)
             for key, value in committed.items():
-                if not self._is_stale(key[0], value):
+                if self._admits(key[0], value):
                     self._set_offset(group_id, key, value, producer_id)
             self.effects.append(Reply(to, None))
 
@@ -397,7 +448,7 @@ class GroupShard:
 
         def applied() -> Steps[None]:
             for group_id, key, committed in self.pending.end(marker.producer_id, is_commit=marker.is_commit):
-                if committed is not None and not self._is_stale(key[0], committed):
+                if committed is not None and self._admits(key[0], committed):
                     self.offsets.set(group_id, key, committed)
                 yield
             self._ending.discard(marker.producer_id)
@@ -517,7 +568,12 @@ class GroupShard:
         return since_ms or None
 
     def _is_needed_cursor(self, group_id: str, topic: str, index: int, committed: CommittedOffset) -> bool:
-        """Whether an offset is the cursor of one of our commands, which would repeat records without it."""
+        """Whether an offset is the cursor of one of our commands, which would repeat records without it.
+
+        The offsets of a hidden topic are needed too, until it is restored or erased.
+        """
+        if is_hidden(topic):
+            return True
         is_cursor = committed.metadata == CURSOR_METADATA or group_id in (GET_CURSOR, REDRIVE_CURSOR)
         if not is_cursor or self._is_stale(topic, committed):
             return False
@@ -528,7 +584,9 @@ class GroupShard:
     def pop_stale_offsets(self, group_id: str) -> Iterator[Removal]:
         """Drop a group's offsets for deleted topics from memory, and yield the removals that must still be written."""
         for topic, partitions in list(self.offsets.of(group_id).items()):
-            stale = [index for index, committed in partitions.items() if self._is_stale(topic, committed)]
+            stale = [
+                index for index, committed in partitions.items() if self._may_go(group_id, (topic, index), committed)
+            ]
             for index in stale:
                 self.offsets.remove(group_id, (topic, index))
             yield from [Removal(group_id, (topic, index)) for index in stale]
@@ -546,6 +604,19 @@ class GroupShard:
 
     def _has_offsets(self, group_id: str) -> bool:
         return group_id in self.offsets or group_id in self.pending
+
+    def _may_go(self, group_id: str, key: TopicPartition, committed: CommittedOffset) -> bool:
+        topic, index = key
+        if not self._is_stale(topic, committed):
+            return False
+        if (owner := self._topic_of(topic, committed)) is None:
+            return True
+
+        # A removal would also drop the offset that an open transaction has under this key.
+        if self._has_moved(self.offsets.of(group_id), owner, index, committed) and key not in self.pending.of(group_id):
+            return True
+        self.has_strays = True
+        return False
 
     def _is_stale(self, topic: str, committed: CommittedOffset) -> bool:
         """Whether an offset belongs to a deleted topic, even if a new topic has the same name."""

@@ -104,7 +104,7 @@ async def _visible_topics(context: Context) -> list[TopicImage]:
     """
     image = context.node.image
     allows = context.access.allows
-    topics = list(image.topics.values())
+    topics = image.visible_topics()
     if context.connection.software != OWN_SOFTWARE:
         topics = [topic for topic in topics if not is_default_topic(topic, context.node.settings)]
     if context.access.identity is None:
@@ -168,11 +168,11 @@ def _refusal(version: int, *, has_ids: bool, has_nameless: bool) -> ErrorCode:
 
 async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterable[bytes]) -> Answer:
     """Describe each id once. Names are ignored if there are ids (KIP-516)."""
-    topics = context.node.image.topics
+    image = context.node.image
     known = []
     unknown = []
     async for topic_id in context.slicer.each(ids):
-        topic = topics.get(topic_id)
+        topic = image.topic(topic_id)
         if topic is None:
             unknown.append(MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=topic_id))
         elif error := context.access.refusal(DESCRIBE, TOPIC, topic.name):
@@ -190,11 +190,11 @@ async def _topics_by_name(
     request: MetadataRequest, context: Context, names: Iterable[str], failed: dict[str, ErrorCode]
 ) -> Answer:
     """The known topics, followed by an error for each unknown one."""
-    topics = context.node.image.topics_by_name
+    image = context.node.image
     known = []
     unknown = []
     async for name in context.slicer.each(names):
-        topic = topics.get(name)
+        topic = image.topic(name)
         if failed.get(name) is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             unknown.append(MetadataResponseTopic(error_code=failed[name], name=name))
         elif topic is None:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.dead_letter_topics import is_default_topic
 from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.metadata.restore_points import is_hidden
 from walrusmq.broker.re2.patterns import compile_pattern
 from walrusmq.broker.settings import Settings
 from walrusmq.runtime.timing.time_slicer import Steps
@@ -147,6 +148,7 @@ class Resolver:
         changed = self._changes.since(known_version)
         kept = frozenset() if changed is None else known - changed
         untested = list(filter(self._changes.is_for_patterns, topics if changed is None else changed))
+        untested = [name for name in untested if not is_hidden(name)]
         if not untested:
             return version, kept
 

@@ -70,6 +70,9 @@ class Shard:
 
     find_expired_offsets = pop_stale_offsets
 
+    def find_strays(self, group_id):
+        return {}
+
 
 async def test_offsets_are_removed_in_batches_and_their_group_last(bench, monkeypatch):
     shard = Shard(bench, monkeypatch)

@@ -28,7 +28,7 @@ PRODUCERS = (1, 2, 3)
 
 def new_shard(limits: GroupLimits, now_ms: int = 0) -> GroupShard:
     image = ClusterImage()
-    image.topics_by_name["t"] = type("Topic", (), {"id": b"", "partitions": KEYS})
+    image.topics_by_name["t"] = type("Topic", (), {"id": b"", "name": "t", "is_hidden": False, "partitions": KEYS})
     return GroupShard(0, ConsumerRules(image, Settings(), lambda *_: True), limits, lambda: None, now_ms)
 
 

@@ -48,6 +48,8 @@ async def test_positions_stay_valid_until_a_failover_or_a_snapshot(virtual_time)
 class Counted:
     """A partition."""
 
+    is_hidden = False
+
     def __init__(self, topic):
         self.topic = topic
         self.log = SimpleNamespace(unused_offsets=0)

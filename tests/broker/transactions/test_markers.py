@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from walrusmq.broker.metadata.commands import DeleteTopic, RolloverSegment
+from walrusmq.broker.settings import Settings
 from walrusmq.broker.transactions import markers
 from walrusmq.protocol.errors import (
     ErrorCode,
@@ -44,6 +45,8 @@ class Node:
         self.image = SimpleNamespace(
             topics={TOPIC_ID: topic},
             topics_by_name={"t": topic},
+            topic=lambda name: self.image.topics_by_name.get(name),
+            hidden_topics={},
             applied_index=9,
             has_leader=lambda _: True,
             subscribe=self.listeners.append,
@@ -69,6 +72,7 @@ class Node:
         self.awaited_index = 0
         self.completions = 0
         parts = SimpleNamespace(image=self.image, clock=SimpleNamespace(now_ms=lambda: 0), slicer=TimeSlicer(lambda: 0))
+        parts.settings = Settings()
         self.markers = markers.Markers(parts, led, self, lambda partition, marker, done: done(None))
 
     async def call(self, node_id: int, request: WriteMarkersRequest, timeout_ms: int) -> WriteMarkersResponse:

@@ -47,6 +47,7 @@ $ consume t --last 1 --until 30m
 | d
 $ topics purge t --older-than 1h -y
 | purged 2 records from t
+! This can't be undone: the cluster has no object store.
 $ consume t -o 1 -n 1
 ! t-0 begins at offset 2, not 1.
 | c
