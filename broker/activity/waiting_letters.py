@@ -19,7 +19,7 @@ def count_waiting_letters(image: ClusterImage, activity: ClusterActivity) -> Ste
     committed = {offsets.topic: offsets for offsets in cursor.committed} if cursor else {}
 
     waiting = {}
-    for topic in list(image.topics.values()):
+    for topic in image.visible_topics():
         yield
         if not holds_dead_letters(topic):
             continue

@@ -182,7 +182,7 @@ class DeadLetters:
 
     async def _default_topic(self, name: str, partition: Partition) -> TopicImage:
         image = self._node.image
-        source = image.topics.get(partition.topic_id)
+        source = image.topic(partition.topic_id)
         if source is None:
             raise partition.gone_error()
 

@@ -57,7 +57,7 @@ class DefaultTopics:
 
     async def _check_all(self, _: None) -> None:
         node = self._node
-        async for source in node.slicer.each(list(node.image.topics.values())):
+        async for source in node.slicer.each(node.image.visible_topics()):
             if (topic := self._default_topic_of(source.name)) is None:
                 continue
 
