@@ -103,6 +103,7 @@ class AgeingWorld(BrokerWorld):
             "remote.storage.delete.delay.ms": DAY_MS,
             "remote.snapshot.interval.ms": DAY_MS,
             "remote.snapshot.count": 2,
+            "topic.restore.ms": 7 * DAY_MS,
         }
         if others := [f"{each.host}:{INTERNAL_PORT}" for each in self.machines if each is not machine]:
             given["join"] = ",".join(others)
