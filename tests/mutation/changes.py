@@ -37,7 +37,10 @@ def compiled(function, source):
     module = ast.parse(f"class {old.co_qualname.partition('.')[0]}: pass")
     module.body[0].body = [definition]
     code = compile(module, old.co_filename, "exec")
-    return _last_code_in(_last_code_in(code)).replace(co_qualname=old.co_qualname)
+    code = _last_code_in(_last_code_in(code))
+    if definition.type_params:  # the function lies within their scope
+        code = _last_code_in(code)
+    return code.replace(co_qualname=old.co_qualname)
 
 
 class _Probing(ast.NodeTransformer):

@@ -66,7 +66,9 @@ def _edited(name: str, edits: list[Edit]) -> Iterator[None]:
         assert source.count(edit.old) == 1, f"{name} has changed: plant the mistake in place of {edit.old!r} anew"
         source = source.replace(edit.old, edit.new)
     compiled = compile(textwrap.dedent(source), f"<{name} with a mistake>", "exec")
-    function.__code__ = next(each for each in compiled.co_consts if getattr(each, "co_name", "") == code.co_name)
+    while compiled.co_name != code.co_name:  # a generic function lies within the scope of its type parameters
+        compiled = [each for each in compiled.co_consts if inspect.iscode(each)][-1]
+    function.__code__ = compiled
     try:
         yield
     finally:
