@@ -6,14 +6,14 @@ FROM ${PYTHON_IMAGE} AS build
 ENV PIP_PYTHON=/opt/walrusmq/bin/python PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 RUN python3 -m venv /opt/build && python3 -m venv --without-pip /opt/walrusmq
 # What WalrusMQ needs is a layer of its own, so that a change of the sources doesn't install it again.
-# The packages' own tests are left out. So is the bytecode of Pygments' lexers, which come with rich and are never used.
+# The packages' own tests are left out. So are Pygments' lexers, which come with rich and are never used.
 COPY pyproject.toml /source/
 RUN python3 -c "import tomllib; project = tomllib.load(open('/source/pyproject.toml', 'rb'))['project']; \
         extras = [project['optional-dependencies'][name] for name in ('certificates', 'codecs', 'oauth', 'schema-registry', 'store')]; \
         print(*sum(extras, project['dependencies']), sep='\n')" > /tmp/needed \
     && /opt/build/bin/pip install -r /tmp/needed \
     && rm -rf /opt/walrusmq/lib/*/site-packages/*/test /opt/walrusmq/lib/*/site-packages/*/tests \
-        /opt/walrusmq/lib/*/site-packages/pygments/lexers/__pycache__
+        /opt/walrusmq/lib/*/site-packages/pygments/lexers
 COPY . /source
 RUN /opt/build/bin/pip install --no-deps /source
 

@@ -328,8 +328,8 @@ $ consume t -g billing -f
 ~ 5 s: OffsetCommit [1]
 |
 ~ 10 s: OffsetCommit [2]
-! walrusmq consume: the pipe closed early, so group billing gets records again: --max N takes only some
-= exit 141 after 11 s
+! The pipe's reader has stopped too, so group billing gets its latest records again.
+= after 11 s
 >>> commit("billing", t=[0]); reader((0.5, 2))
 $ consume t -g billing
 | a
@@ -352,7 +352,7 @@ $ consume t -g billing -f
 >>> offsets("billing"); reader((9, 0))
 | t-0@2
 $ consume t -g billing -n 1
-! walrusmq consume: the pipe closed early, so group billing gets records again: --max N takes only some
+! walrusmq consume: the pipe closed early, so group billing gets records again
 = exit 141 after 9 s
 >>> offsets("billing"); reader((70, 0))
 | t-0@2

@@ -197,6 +197,21 @@ def test_the_job_that_ctrl_c_cuts_short_comes_again(broker, flag) -> None:
         assert cut_short in process.communicate(timeout=PROCESS_PATIENCE_S)[0]
 
 
+@linux_only
+def test_a_reader_that_looks_only_now_and_then_gets_many_partitions_at_once(broker) -> None:
+    broker.create_topic("wide", partitions=100)
+    for number in range(100):
+        broker.send("wide", "x", partition=number)
+
+    reads = []
+    with running(broker, "consume", "wide", "-g", "wide") as process:
+        while data := process.stdout.read(1 << 20):
+            reads.append(data)
+            time.sleep(JOB_S)
+    assert b"".join(reads) == b"x\n" * 100
+    assert len(reads) < 50
+
+
 def test_a_topic_that_is_deleted_halfway_is_no_success(broker: Broker) -> None:
     for _ in range(8):  # more than a consumer fetches ahead
         broker.send("doomed", b"x" * 900_000)

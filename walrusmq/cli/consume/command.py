@@ -330,7 +330,8 @@ async def _consume_partitions(options: ConsumeOptions, bootstrap: Servers, line:
                 tell(f"The pipe's reader has stopped too, so group {group} gets its latest records again.", err=True)
                 return 0
             if group is not None and printer.output.written_bytes:
-                report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
+                advice = ": --max N takes only some" if options.most is None else ""
+                report(Failed(f"the pipe closed early, so group {group} gets records again{advice}"))
             raise
 
         if options.follow:
@@ -559,6 +560,8 @@ class ConsumeRun:
         self._is_in_group = options.group is not None
         self._pace = PipePace() if options.group is not None and printer.output.is_pipe else None
         """A group's records stay with this member until the pipe's reader has them, so it takes only a few."""
+        self._lines_ahead = 0
+        """How many lines were written since the pipe was last seen empty."""
         self._window = partitions.window
         self._ends: dict[TopicPartition, int] = {}
         """Without --follow: the offset at which reading stops in each partition."""
@@ -623,16 +626,29 @@ class ConsumeRun:
                     return
 
     async def _hand_over(self, records: list[Record]) -> None:
-        """Print records. A rebalance waits for this, since they count as in progress until the next read."""
+        """Print records, and wait for the reader once the pipe has its share. That may take several partitions."""
+        output = self._printer.output
+        if self._pace is None or self._group is None:
+            await self._printer.print(records)
+            return
+
         began_s = clocks.steady_s()
+        if not output.is_writing:
+            self._lines_ahead = 0
         await self._printer.print(records)
-        if self._pace is not None and self._group is not None:
-            await self._printer.output.drain(self._group, follows=self._follows)
-            self._pace.note(len(records), clocks.steady_s() - began_s)
+
+        self._lines_ahead += len(records)
+        if self._lines_ahead >= self._pace.lines:
+            await output.drain(self._group, follows=self._follows)
+            self._pace.note(self._lines_ahead, clocks.steady_s() - began_s)
+            self._lines_ahead = 0
 
     async def _read(self, left: int | None) -> list[Record]:
         """The next records of one partition, or none after a moment."""
-        most = left if self._pace is None else min(left or self._pace.lines, self._pace.lines)
+        most = left
+        if self._pace is not None:
+            room = self._pace.lines - self._lines_ahead
+            most = min(left or room, room)
         found = await self._consumer.getmany(timeout_ms=CHECK_INTERVAL_S * 1000, max_records=most)
         (records,) = found.values() or ([],)
         return records

@@ -29,7 +29,9 @@ READER_TIMEOUT_S = 60.0
 JOB_TIMEOUT_S = 3600.0
 """How long a reader that has begun may take for one line. A command that follows a topic has neither limit."""
 BRIEF_WAIT_S = 1.0
-"""How long a commit waits for the pipe to be emptied, after a signal or an error, or in a rebalance."""
+"""How long a commit waits for the pipe to be emptied, after a signal or an error."""
+REBALANCE_WAIT_S = 50.0
+"""The same in a rebalance, which gives a member a minute."""
 FIRST_CHECK_S = 0.0002
 READER_CHECK_S = 0.005
 """The pause between two looks at the pipe doubles from the first value to the second."""
@@ -236,7 +238,7 @@ class Printer:
         """Commit before another member gets these partitions."""
         if self._consumer is not None:
             with contextlib.suppress(BrokenPipeError):  # the next write raises it again
-                await self.output.wait_for_reader(BRIEF_WAIT_S)
+                await self.output.wait_for_reader(REBALANCE_WAIT_S)
                 await self.commit()
         self._forget(partitions)
 
