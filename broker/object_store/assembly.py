@@ -21,7 +21,7 @@ from walrusmq.broker.object_store.old_folders import OldFolders
 from walrusmq.broker.object_store.reads import StoredReads
 from walrusmq.broker.object_store.repairs import RETRY_S, Repairs
 from walrusmq.broker.object_store.rewrites import Rewrites
-from walrusmq.broker.object_store.scans import Scans
+from walrusmq.broker.object_store.scans import Scans, segment_at
 from walrusmq.broker.object_store.snapshots import Snapshots
 from walrusmq.broker.object_store.sweeper import KINDS, Sweeper
 from walrusmq.broker.object_store.tails import Tails
@@ -152,6 +152,7 @@ class ObjectStore:
         self._tasks.every(lambda: RETRY_S, self._repairs.forget_checks, "forgetting the checked objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
+        self._tasks.every(lambda: self._parts.settings.monitor_check_ms / 1000, self._prune_cache, "pruning the cache")
         self._scans.schedule()
 
     async def pause(self) -> None:
@@ -218,6 +219,15 @@ class ObjectStore:
         for part in (*workers, self.backlog, self._reads, self._downloads, self.claim, self.cache):
             await part.stop()
         await self.bucket.close()
+
+    async def _prune_cache(self) -> None:
+        """Remove the cached blocks of objects that no segment has any more, so that erased records leave the disk."""
+        slicer = self._parts.slicer
+        async for key in slicer.each(self.cache.filled_keys()):
+            if await slicer.run(segment_at(self._parts.image, key[0])) is None:
+                block = self.cache.get(key)  # it may have been evicted meanwhile
+                if block is not None and block.file is not None:
+                    self.cache.remove(key)
 
     def _reupload_missing(self) -> None:
         self._rewrites.end_deferrals()

@@ -130,6 +130,10 @@ class BlockCache:
     def get(self, key: Key) -> CachedBlock | None:
         return self._blocks.get(key)
 
+    def filled_keys(self) -> list[Key]:
+        """The blocks whose download has ended."""
+        return [key for key, block in self._blocks.items() if block.file is not None]
+
     def use(self, key: Key) -> None:
         """Record that a block is being read."""
         self._blocks[key].used_s = self._shared.clock.monotonic()

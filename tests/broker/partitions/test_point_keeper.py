@@ -104,6 +104,26 @@ async def test_what_is_deleted_leaves_the_disk_at_once_and_the_store_when_its_ti
         assert not (await undo.find_points(admin, "t")).topics
 
 
+@pytest.mark.parametrize("whole", [True, False], ids=["topic", "records"])
+async def test_what_is_erased_leaves_the_read_cache_and_other_records_stay_in_it(tmp_path, whole):
+    def cached() -> list[bytes]:
+        return [path.read_bytes() for path in Path(node.settings.data_dir, "cache").glob("*.block")]
+
+    async with running_node(tmp_path, **stored(MemoryBucket())) as node, Admin(node.bootstrap_servers) as admin:
+        for name, value in (("t", b"secret"), ("other", b"public")):
+            await admin.create_topic(name, partitions=1, configs={"local.retention.bytes": "0", "segment.ms": "1"})
+            await send_values(node.bootstrap_servers, name, value)
+            await until(lambda value=value: not has(on_disk(node), value))
+            assert await read_values(node.bootstrap_servers, name) == [value]
+        assert has(cached(), b"secret")
+
+        await (admin.delete_topic("t") if whole else purge(admin))
+        await undo.erase(admin, "t", validate_only=False)
+        await asyncio.sleep(1)
+        assert not has(cached(), b"secret")
+        assert has(cached(), b"public")
+
+
 async def test_a_compacted_topic_returns_from_the_store_after_a_restart_and_is_compacted_again(tmp_path):
     settings = stored(MemoryBucket())
     configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "walrus.segment.entries": "1"}
