@@ -146,6 +146,15 @@ $ topics purge audit -y
 | purged 2 records from audit
 ! To undo this until 2026-02-07 12:00:00 +0000, run `walrusmq topics restore audit -b 127.0.0.1:19091`.
 >>> send("audit", "c")
+$ topics delete orders --erase -y
+! walrusmq topics delete: orders is deleted already. To make that final, run `walrusmq topics erase orders -b 127.0.0.1:19091`
+= exit 1
+$ topics delete ordres --erase -y
+! walrusmq topics delete: there is no topic ordres: `walrusmq topics list -b 127.0.0.1:19091` shows them
+= exit 1
+$ topics erase ordres -y --json
+! walrusmq topics erase: there is no topic ordres, and no restore point: `walrusmq topics restore -b 127.0.0.1:19091` lists them
+= exit 1
 $ topics erase orders
 ! walrusmq topics erase: can't ask you to confirm, since the input isn't a terminal: add --yes
 = exit 1

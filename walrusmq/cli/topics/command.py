@@ -420,7 +420,12 @@ async def delete(names: tuple[str, ...], erases: bool, yes: bool, as_json: bool,
     async with Admin(bootstrap) as admin:
         ids = {}
         for name in names:
-            ids[name] = (await existing(admin, name)).topic_id
+            try:
+                ids[name] = (await existing(admin, name)).topic_id
+            except Failed:
+                if erases:
+                    await undo.refuse_if_restorable(admin, name)
+                raise
             if len(names) > 1 and is_protected(await readable_configs(admin, name)):
                 raise Failed(f"{name} is protected: set its {PROTECTION} to false first. Nothing was deleted")
         if not yes:
@@ -543,13 +548,19 @@ async def erase(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None
     """Make a topic's deletions final.
 
     This erases the deleted topics of that name, and the deleted records of the present one, whose other records stay.
-    The objects leave the store with the last snapshot that names them.
+    The objects leave the store with the last snapshot that names them. A name without a topic or a restore point is an
+    error.
     """
     from walrusmq.cli.topics import undo
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         if not await undo.erase(admin, name, validate_only=True):
+            try:
+                await existing(admin, name)
+            except Failed:
+                listing = "`walrusmq topics restore` lists them"
+                raise Failed(f"there is no topic {name}, and no restore point: {listing}") from None
             show_result(as_json, {"topic": name, "erased": False}, f"{name} has no restore point")
             return
         if not yes:

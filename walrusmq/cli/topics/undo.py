@@ -202,6 +202,13 @@ async def erase_if_kept(admin: Admin, name: str) -> None:
         raise Failed(refusal(response.error_code, f"erasing {name}", response.error_message))
 
 
+async def refuse_if_restorable(admin: Admin, name: str) -> None:
+    """For a name without a topic, on any broker: raise Failed if a deleted topic of that name is still kept."""
+    found = await _send(admin, UndoRequest(action=LIST, name=name))
+    if found is not None and any(topic.name == name for topic in found.topics):
+        raise Failed(f"{name} is deleted already. To make that final, run {command('topics erase', name)}")
+
+
 async def tell_how_to_undo(admin: Admin, topic_id: bytes, name: str, starts: dict[int, int] | None = None) -> None:
     """Say until when a topic's deletion can be undone, or a purge that has led to these first offsets."""
     try:
