@@ -278,10 +278,7 @@ class DataFolder:
                 raise
 
     def _read_identity(self, name: str = IDENTITY_NAME) -> NodeIdentity | None:
-        path = str(self.path / name)
-        if not self._files.exists(path):
-            return None
-        return _parse_identity(read_file(self._files, path, MAX_IDENTITY_BYTES), path)
+        return read_identity(self._files, self.path / name)
 
     def _write_identity(self, identity: NodeIdentity, name: str = IDENTITY_NAME) -> None:
         stored: dict[str, object] = {
@@ -325,6 +322,13 @@ def _checksum(stored: dict[str, object]) -> int:
     """The checksum of the other fields of ``node.json``, whatever their order and spacing."""
     fields = {name: value for name, value in stored.items() if name != "checksum"}
     return zlib.crc32(json.dumps(fields, sort_keys=True).encode())
+
+
+def read_identity(files: Files, path: Path) -> NodeIdentity | None:
+    """Read a ``node.json``. None if there is none. Raises FolderFormatError, OSError."""
+    if not files.exists(str(path)):
+        return None
+    return _parse_identity(read_file(files, str(path), MAX_IDENTITY_BYTES), str(path))
 
 
 def _parse_identity(content: bytes, path: str) -> NodeIdentity:

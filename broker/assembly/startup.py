@@ -13,7 +13,7 @@ from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
 from walrusmq.broker.cluster.outvoted import OutvotedFlag, set_aside_if_outvoted
 from walrusmq.broker.cluster.registration import end_draining
-from walrusmq.broker.data_folder import DataFolder, MetadataMissing
+from walrusmq.broker.data_folder import DataFolder, ForeignFolder, MetadataMissing, NodeIdentity
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
 from walrusmq.broker.migrations.gate import Gate
 from walrusmq.broker.migrations.old_folders import prepare_folder
@@ -102,6 +102,7 @@ class Startup:
                 identity = await restore(self._parts, self.folder, self._files, identity, object_store.bucket)
             self._parts.me.adopt(identity)
         else:
+            _check_restored_moment(identity, settings.restore_timestamp)
             self._parts.me.adopt(identity)
             if self._outvoted.read() is None:  # otherwise the stored metadata doesn't count
                 await self._gate.before_opening(self._parts.disk.files, self._metadata)
@@ -248,3 +249,17 @@ class Startup:
             except OSError as refusal:
                 logger.error("the next start will fail in the same way: the disk refuses a flag file: %s", refusal)
         self._parts.lifecycle.fail(error)
+
+
+def _check_restored_moment(identity: NodeIdentity, at_ms: int | None) -> None:
+    """A folder is restored only once, so another ``--at`` can't take effect. Raises ForeignFolder."""
+    if at_ms is None or identity.restored_from is None:
+        return
+
+    taken_ms = int(identity.restored_from.rpartition("-")[2])
+    if taken_ms > at_ms:
+        raise ForeignFolder(
+            f"the data folder was restored from a later snapshot than --at allows, {identity.restored_from}. Give this "
+            "node an empty data.dir, or leave --at out"
+        )
+    logger.warning("--at has no effect now: the data folder was already restored from %s", identity.restored_from)

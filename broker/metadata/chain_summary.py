@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.segments.segment import SealedSegment
 
 
@@ -25,7 +26,10 @@ class ChainSummary(NamedTuple):
     holder_sets: frozenset[tuple[int, ...]] = frozenset()
     """The distinct holders of the segments that have records, and aren't in the object store."""
     gaps: tuple[tuple[int, int], ...] = ()
-    """The first offset and the end of each range before the open segment that lies in no segment."""
+    """The first offset and the end of each range before the open segment that lies in no segment.
+
+    A segment with nothing but one empty batch counts too: that is how ``copy`` repeats a jump.
+    """
 
 
 NEW_CHAIN = ChainSummary()
@@ -42,6 +46,8 @@ def summarize(sealed: Sequence[SealedSegment], open_first_offset: int) -> ChainS
     for segment in sealed:
         if segment.first_offset > reached:
             gaps.append((reached, segment.first_offset))
+        if segment.size_bytes == HEADER_BYTES:
+            gaps.append((segment.first_offset, segment.end_offset))
 
         reached = segment.end_offset
         kind = (segment.holders, segment.stored_key != "", segment.size_bytes > 0)

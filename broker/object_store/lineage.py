@@ -66,6 +66,8 @@ class Description(NamedTuple):
     """The partitions whose latest records a stopping node couldn't upload."""
     is_final: bool = False
     """Whether the whole cluster was stopping, and had paused. Only the `unstored` records can then be missing."""
+    copied_ms: int = 0
+    """The snapshot has no change from after this time. The time in its name is when it began. 0 before 0.15.0."""
 
     def encode(self) -> str:
         """Encode the description as one line of JSON."""
@@ -85,6 +87,7 @@ class Description(NamedTuple):
             stale_partitions=None if stale is None else [StalePartition(*values) for values in stale],
             unstored=tuple(fields.get("unstored", ())),
             is_final=fields.get("is_final", False),
+            copied_ms=fields.get("copied_ms", 0),
         )
 
 

@@ -3,7 +3,7 @@
 A *rollover* seals a partition's open segment and opens the next, often with another node as the leader.
 
 - Startup: ``backup_check`` refuses an incomplete backup, and ``found_segments`` updates the metadata after a restore.
-  ``leases`` tracks the right to append.
+  ``backup_folder`` checks a backup without a start. ``leases`` tracks the right to append.
 - After a loss: ``doubts`` marks the transactions whose outcome is unknown.
 - Rollovers: ``rollovers`` performs them, and ``segment_offers`` answers for the next leader. They are started by
   ``monitor``, ``requested_rollovers``, ``rebalancing`` and the node's stop.

@@ -1,7 +1,7 @@
-"""Restores a cluster from the object store. Only ``store check`` and an empty node with ``--restore`` load this.
+"""Restores a cluster from the object store. Only ``store check``, ``backup`` and an empty node load this.
 
 ``survey`` finds what the store has, and changes nothing. ``founding`` writes that into the data folder,
-and ``check`` only reports it.
+and ``check`` only reports it. ``backup`` copies it to a second store.
 
 - ``source`` chooses the metadata snapshot, and ``later_segments`` adds the segments that were uploaded after it.
   ``from_tails`` adds the uploaded pieces of the segments that have no object.

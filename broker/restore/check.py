@@ -1,6 +1,8 @@
 """``walrusmq store check``: reads everything that a restore needs, and reports what the restore would recover."""
 
 import os
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.store_claim import is_in_folder
@@ -15,6 +17,7 @@ from walrusmq.runtime.system import system
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 if TYPE_CHECKING:
+    from walrusmq.broker.object_store.snapshot_objects import SnapshotName
     from walrusmq.broker.settings import Settings
     from walrusmq.broker.settings.store_settings import RestoreUrl
 
@@ -25,6 +28,8 @@ class CheckResult(NamedTuple):
     survey: Survey
     old_folder: str = ""
     why_needed: str | None = None
+    snapshots: Sequence[SnapshotName] = ()
+    """All snapshots of the cluster, oldest first."""
 
     @property
     def corrupt_snapshot(self) -> str | None:
@@ -58,25 +63,36 @@ async def _check_old_folder(survey: Survey, sources: Sources, downloads: Downloa
         return CheckResult(survey, origin.folder, f"it can't be compared: {error}")
 
 
-async def check_store(url: RestoreUrl, settings: Settings) -> CheckResult:
-    """Find out what a restore from this store would give. Raises NotRestorable, StoreError, SettingError."""
+@asynccontextmanager
+async def reading(root: str, settings: Settings) -> AsyncIterator[Downloads]:
+    """Open a store for a command that only reads it. Raises NotRestorable, SettingError."""
 
-    def open_with_retries(root: str) -> RetryingBucket:
+    def open_with_retries(url: str) -> RetryingBucket:
         # Check first, because any request would create the folder.
-        if root.startswith("file://") and not os.path.isdir(system.folder_of_url(root)):
-            raise NotRestorable(f"there is no such folder: {root}")
-        return RetryingBucket(open_bucket(root, settings))
+        if url.startswith("file://") and not os.path.isdir(system.folder_of_url(url)):
+            raise NotRestorable(f"there is no such folder: {url}")
+        return RetryingBucket(open_bucket(url, settings))
 
-    bucket = open_with_retries(url.root)
-    slicer = TimeSlicer()
+    bucket = open_with_retries(root)
     downloads = Downloads(bucket, open_with_retries, Metrics("", {}, {}))
-    sources = Sources(bucket, slicer)
     try:
-        await sources.read()
-        source = await sources.load(sources.choose(url, settings.ignored_folders))
-        survey = Survey(source, downloads, slicer, reads_all=True)
-        await survey.run(sources)
-        return await _check_old_folder(survey, sources, downloads, slicer)
+        yield downloads
     finally:
         await downloads.stop()
         await bucket.close()
+
+
+async def check_store(url: RestoreUrl, settings: Settings) -> CheckResult:
+    """Find out what a restore from this store would give. Raises NotRestorable, StoreError, SettingError."""
+    at_ms = settings.restore_timestamp
+    slicer = TimeSlicer()
+
+    async with reading(url.root, settings) as downloads:
+        sources = Sources(downloads.bucket_at(""), slicer)
+        await sources.read()
+        source = await sources.load_at(sources.choose(url, settings.ignored_folders), at_ms)
+
+        survey = Survey(source, downloads, slicer, reads_all=True, is_exact=bool(url.name) or at_ms is not None)
+        await survey.run(sources)
+        checked = await _check_old_folder(survey, sources, downloads, slicer)
+        return checked._replace(snapshots=sources.by_folder[source.name.folder])

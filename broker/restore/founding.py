@@ -130,12 +130,16 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
             + ",".join([*settings.ignored_folders, *(name.folder for name in later)])
         )
 
-    survey = Survey(await sources.load(names), downloads, parts.slicer, reads_all=False)
+    at_ms = settings.restore_timestamp
+    source = await sources.load_at(names, at_ms)
+    survey = Survey(source, downloads, parts.slicer, reads_all=False, is_exact=bool(url.name) or at_ms is not None)
     await survey.run(sources)
-    if (unreadable := [loss for loss in survey.missing if loss.is_unreadable]) and not url.name:
+
+    unreadable = [loss for loss in survey.missing if loss.is_unreadable]
+    if unreadable and not (url.name or settings.allow_incomplete_backup):
         raise NotRestorable(
             f"segments are missing or damaged ({len(unreadable)}), such as {unreadable[0]}. To restore without "
-            f"them, name the snapshot: {url.root}/{survey.source.name.key}"
+            "them, set allow.incomplete.backup=true"
         )
     return survey
 
@@ -240,13 +244,15 @@ def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) ->
         logger.warning("%s", line)
 
     if missing:
+        snapshot_url = str(identity.restored_from)
+        checked_url = snapshot_url if survey.is_exact else snapshot_url.rpartition("/")[0]
         logger.warning(
             "the restore is incomplete. Segments that are missing: %d.%s%s Keep the folder %s. %s lists them all",
             len(missing) - len(survey.stale) - len(survey.unstored),
             f" Stale partitions: {len(survey.stale)}." if survey.stale else "",
             f" Partitions without a last upload: {len(survey.unstored)}." if survey.unstored else "",
             name.folder,
-            shell_commands.command("store check", str(identity.restored_from)),
+            shell_commands.command("store check", checked_url),
         )
     else:
         logger.warning("no stored segment is missing")

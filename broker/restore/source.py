@@ -1,7 +1,8 @@
 """Chooses the metadata snapshot to restore. Each cluster that has used the object store has its own folder there.
 
 A cluster *continues* a folder if it was restored from that folder's newest snapshot and segments. A URL that names no
-folder selects the one folder that no cluster continues. If there are several, the user must choose.
+folder selects the one folder that no cluster continues. A copy that its original has outlived doesn't count. If there
+are several, the user must choose.
 """
 
 import logging
@@ -19,9 +20,11 @@ from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotName,
+    in_words,
     read_snapshot,
     snapshots_by_folder,
 )
+from walrusmq.runtime.timing.clocks import is_ahead
 
 if TYPE_CHECKING:
     from walrusmq.broker.object_store.lineage import Description, Origin
@@ -67,10 +70,19 @@ class Folder(NamedTuple):
 
     def continues(self, other: Folder) -> bool:
         if self.origins or self.former_folder:
+            # A backup may lack the last snapshots of the folder that was restored.
             return any(
-                origin.passed == other.newest.key and origin.last_upload >= other.last_upload for origin in self.origins
+                origin.folder == other.newest.folder
+                and origin.passed >= other.newest.key
+                and origin.last_upload >= other.last_upload
+                for origin in self.origins
             )
         return self.newest.cluster_id != other.newest.cluster_id and self.restored_ms >= other.newest.taken_ms
+
+    def outlives(self, other: Folder) -> bool:
+        """Whether ``other`` began as a copy or a restore of this cluster, which has stored snapshots after its last."""
+        parents = [other.former_folder, *(origin.folder for origin in other.origins)]
+        return self.newest.folder in parents and self.newest.taken_ms > other.newest.taken_ms
 
     def offered_at(self, root: str) -> str:
         descent = "the first of its line"
@@ -136,6 +148,11 @@ class Sources:
 
         folders = [self.folders[folder] for folder in left]
         ends = [folder for folder in folders if not any(other.continues(folder) for other in folders)] or folders
+        trials = [folder for folder in ends if any(other.outlives(folder) for other in ends)]
+        ends = [folder for folder in ends if folder not in trials]
+        for trial in trials:
+            logger.warning("left out a copy that its original has outlived: %s", trial.offered_at(url.root))
+
         if len(ends) > 1:
             choices = " or ".join(folder.offered_at(url.root) for folder in ends)
             raise NotRestorable(
@@ -162,6 +179,22 @@ class Sources:
         clones = (folder for folder, history in self.folders.items() if history.former_folder == name.folder)
         return max((self.by_folder[folder][0].taken_ms + CLOCKS_APART_MS for folder in clones), default=-1)
 
+    async def load_at(self, names: list[SnapshotName], at_ms: int | None) -> Source:
+        """Like `load`, but with ``at_ms`` only from the snapshots that have nothing from after that time."""
+        if at_ms is None:
+            return await self.load(names)
+
+        earlier = [name for name in names if name.taken_ms <= at_ms]
+        while earlier:
+            source = await self.load(earlier)
+            if source.description is None or source.description.copied_ms <= at_ms:
+                return source
+            del earlier[earlier.index(source.name) :]
+        raise NotRestorable(
+            f"no snapshot in {names[0].folder} was complete at {utc(at_ms)}. The oldest began at "
+            f"{utc(names[0].taken_ms)}"
+        )
+
     async def load(self, names: list[SnapshotName], level: int = logging.WARNING) -> Source:
         """Load the newest undamaged snapshot among ``names``. Corrupt snapshots are logged at ``level``."""
         for name in reversed(names):
@@ -182,6 +215,12 @@ class Sources:
             else:
                 return Source(name, image, content.description, names[-1])
         raise NotRestorable("the snapshot is damaged" if len(names) == 1 else f"all {len(names)} snapshots are damaged")
+
+
+def dated(time_ms: int, now_ms: int) -> str:
+    """A time with its age."""
+    age = "a clock is or was wrong" if is_ahead(time_ms, now_ms) else f"{in_words(now_ms - time_ms)} old"
+    return f"{utc(time_ms)} ({age})"
 
 
 def utc(time_ms: int) -> str:

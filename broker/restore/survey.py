@@ -21,10 +21,10 @@ from walrusmq.broker.object_store.turns import newest_writer
 from walrusmq.broker.restore import later_segments, new_image, used_offsets
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import seal_at_tails, use_tails
-from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
+from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, dated, utc
 from walrusmq.broker.settings.topic_configs import forbids_uploads
 from walrusmq.runtime.text.plurals import first_few
-from walrusmq.runtime.timing.clocks import is_ahead, is_dated
+from walrusmq.runtime.timing.clocks import is_dated
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
@@ -64,16 +64,20 @@ class Survey:
     others.
     """
 
-    def __init__(self, source: Source, downloads: Downloads, slicer: TimeSlicer, *, reads_all: bool) -> None:
+    def __init__(
+        self, source: Source, downloads: Downloads, slicer: TimeSlicer, *, reads_all: bool, is_exact: bool = False
+    ) -> None:
         """With ``reads_all``, every object is verified in full.
 
         Otherwise only the objects of ``__consumer_offsets`` are verified in full, and only the index of the others.
+        With ``is_exact``, the segments that were sealed after the snapshot are left out.
         """
         self.source = source
         self._image = source.image
         self._downloads = downloads
         self._slicer = slicer
         self._reads_all = reads_all
+        self.is_exact = is_exact
 
         self.missing: list[MissingRecords] = []
         described = source.description
@@ -108,6 +112,8 @@ class Survey:
         self._dropped = new_image.drop_transactions(image)
         self.stale = {key: stale for key, stale in self.stale.items() if stale.topic in image.topics_by_name}
         self.last_upload = await self._find_last_upload()
+        if self.is_exact:  # the old folder keeps the later uploads to itself
+            self.last_upload = min(self.last_upload, self.source.name.log_index)
         self._is_from_last_stop = await self._has_not_run_again(sources)
 
         named = [
@@ -196,12 +202,12 @@ class Survey:
     async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources) -> None:
         """Add the objects that were uploaded after the snapshot.
 
-        If the user chose an older snapshot, only the segments that were sealed by its time are added. Later committed
+        If the user chose the snapshot, only the segments that were sealed by its time are added. Later committed
         offsets are never added, because they may be newer than the records.
         """
         image = self._image
         name = self.source.name
-        is_newest = self.source.passed == sources.by_folder[name.folder][-1]
+        is_newest = not self.is_exact and self.source.passed == sources.by_folder[name.folder][-1]
         shared_ms = sources.shared_until_ms(name)
 
         unnamed = await later_segments.unnamed_objects(self._downloads.bucket_at(""), name.folder, named)
@@ -368,10 +374,8 @@ class Survey:
         }
 
     def summary(self, now_ms: int) -> str:
-        taken_ms = self.source.name.taken_ms
         counts = (f"{what} {count:,}" for what, count in self.counts().items())
-        age = "a clock is or was wrong" if is_ahead(taken_ms, now_ms) else f"{in_words(now_ms - taken_ms)} old"
-        return f"its snapshot of {utc(taken_ms)} ({age}): {', '.join(counts)}"
+        return f"its snapshot of {dated(self.source.name.taken_ms, now_ms)}: {', '.join(counts)}"
 
     def recency_lines(self, now_ms: int) -> list[str]:
         """The lines of the report that say how recent the restored records are."""

@@ -22,6 +22,8 @@ SEAL = "remote.storage.seal.ms"
 UPLOAD = "remote.storage.upload.ms"
 SNAPSHOT_MS = 300_000
 MAX_SNAPSHOTS = 1_000
+MAX_TIMESTAMP_MS = 253_402_300_799_999
+"""The end of the year 9999."""
 STORE_STOP_S = 6.0
 """The extra time that a shutdown may take to upload the last records. Docker kills a container after 10 s."""
 
@@ -167,6 +169,12 @@ class StoreSettings:
         "Create a cluster from the newest snapshot in an object store. Give the old remote.storage.url. The data "
         "folder must be empty, or have been restored from there. Unless remote.storage.url is set, the new cluster "
         "stores its segments there too, in a folder of its own.",
+    )
+    restore_timestamp: int | None = ours(
+        Integer(0, MAX_TIMESTAMP_MS),
+        None,
+        "Restore the last snapshot from before this time, in ms since 1970, and nothing later. The flag --at sets it "
+        "from a time such as 2h or 2026-01-31T12:00.",
     )
     restore_ignore: str | None = ours(
         Text("names of folders, with commas between them", r"[\w.=-]+(,[\w.=-]+)*"),

@@ -1,18 +1,22 @@
 """Notices a backup that was copied over the folder of a crashed node, which leaves the stamps' file ids as they were.
 
 A node counts its writes in two files, one inside ``topics/`` and one outside. A backup of ``topics/`` brings back a
-lower count. A backup of the whole folder brings back both, but then the stamp has another modification time.
+lower count. A backup of the whole folder brings back both, but then the stamp has another modification time, unless
+the copy keeps the times, as ``cp -a`` does. So the count is also in the *name* of an empty file, the *mark*. A copy
+adds its older mark, but doesn't remove the newer one. A file's ctime wouldn't do: ``chown`` changes it too.
 
-Both files name the stamp that they belong to. So each start and shutdown, which makes a new stamp, ends their meaning.
+All of them name the stamp that they belong to. So each start and shutdown, which makes a new stamp, ends their meaning.
 """
 
 import logging
+import re
+from collections.abc import Iterator
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
 from walrusmq.runtime.disk.files import Files
-from walrusmq.runtime.disk.whole_files import opened, read_whole, write_exactly
+from walrusmq.runtime.disk.whole_files import UNFINISHED, opened, read_whole, write_exactly
 from walrusmq.runtime.timing import clocks
 from walrusmq.segments.stamps import STAMP_FILE
 
@@ -20,6 +24,9 @@ logger = logging.getLogger("walrusmq.segments")
 
 PROGRESS_FILE = "progress"
 OUTER_PROGRESS_FILE = "segments.progress"
+MARKS_FOLDER = "segments.marks"
+MARK_S = 1.0
+"""How often the mark is renamed."""
 COUNT_S = 0.1
 """Writes within this time count as one. Nobody takes a backup and loses the node that quickly."""
 SYNC_S = 10.0
@@ -40,13 +47,15 @@ class Counts(NamedTuple):
 
 
 class Progress:
-    """The two files of a data folder. They are only evidence, so a disk that refuses them stops nothing."""
+    """Those files of a data folder. They are only evidence, so a disk that refuses them stops nothing."""
 
     def __init__(self, files: Files, folder: str, topics: str) -> None:
         self._files = files
         self._stamp = f"{topics}/{STAMP_FILE}"
         self._inner = f"{topics}/{PROGRESS_FILE}"
         self._outer = f"{folder}/{OUTER_PROGRESS_FILE}"
+        self._marks = f"{folder}/{MARKS_FOLDER}"
+        self._marked_s = clocks.steady_s() - MARK_S
         self._counts: Counts | None = None
         self._counted_s = self._synced_s = clocks.steady_s() - COUNT_S
 
@@ -65,7 +74,11 @@ class Progress:
             if (counts := self._counts or self._read(self._inner)) is not None:
                 is_sync_due = now_s - self._synced_s >= SYNC_S
                 self._synced_s = now_s if is_sync_due else self._synced_s
-                self._write(counts._replace(writes=counts.writes + 1), sync=is_sync_due)
+                counts = self._write(counts._replace(writes=counts.writes + 1), sync=is_sync_due)
+
+                if now_s - self._marked_s >= MARK_S:
+                    self._marked_s = now_s
+                    self._leave_mark(counts)
         except OSError as error:
             logger.debug("%s can't be updated: %s", self._inner, error)
 
@@ -84,7 +97,27 @@ class Progress:
         inner = self._read(self._inner)
         if inner is None or inner.stamp_checksum != outer.stamp_checksum:
             return False
-        return inner.writes < (outer.synced_writes if is_new_boot else outer.writes)
+        reached = [outer, *self._read_marks(outer)]
+        return any(inner.writes < (counts.synced_writes if is_new_boot else counts.writes) for counts in reached)
+
+    def _read_marks(self, stamped: Counts) -> Iterator[Counts]:
+        for name in self._files.listdir(self._marks) if self._files.exists(self._marks) else ():
+            if match := re.fullmatch(f"{stamped.stamp_checksum}-([0-9]+)-([0-9]+)", name.removesuffix(UNFINISHED)):
+                yield stamped._replace(writes=int(match[1]), synced_writes=int(match[2]))
+
+    def _leave_mark(self, counts: Counts) -> None:
+        files = self._files
+        files.mkdir(self._marks)
+        # The suffix tells those who copy the folder that this file may vanish.
+        name = f"{counts.stamp_checksum}-{counts.writes}-{counts.synced_writes}{UNFINISHED}"
+        earlier = [f"{self._marks}/{each}" for each in files.listdir(self._marks) if each != name]
+
+        if earlier:
+            files.replace(earlier.pop(), f"{self._marks}/{name}")
+        else:
+            files.close(files.open(f"{self._marks}/{name}", create=True))
+        for path in earlier:
+            files.unlink(path)
 
     def _of_stamp(self) -> Counts:
         return Counts(crc32(read_whole(self._files, self._stamp) or b""), self._files.modified_ms(self._stamp))
@@ -96,8 +129,8 @@ class Progress:
             return None
         return Counts(*_FIELDS.unpack(fields))
 
-    def _write(self, counts: Counts, *, sync: bool) -> None:
-        """The inner file comes first, so that it is never behind."""
+    def _write(self, counts: Counts, *, sync: bool) -> Counts:
+        """The inner file comes first, so that it is never behind. Returns what was written."""
         if sync:
             counts = counts._replace(synced_writes=counts.writes)
         self._counts = counts
@@ -108,3 +141,4 @@ class Progress:
                 write_exactly(self._files, fd, fields + crc32(fields).to_bytes(4), 0)
                 if sync and path == self._inner:
                     self._files.fdatasync(fd)
+        return counts

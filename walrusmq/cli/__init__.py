@@ -81,6 +81,7 @@ SECTIONS = {
         "rollover": Entry("walrusmq.cli.topics.rollover", "Start a topic's next segments on other nodes."),
         "balance": Entry("walrusmq.cli.topics.balance", "Let the cluster choose the nodes of topics."),
         "acls": Entry("walrusmq.cli.security.acls", "List, add and remove the rules that say who may do what."),
+        "backup": Entry("walrusmq.cli.storage.backup", "Copy the newest snapshot and its records to a second store."),
         "store": Entry("walrusmq.cli.storage.store", "Verify an object store, and show what a restore would give."),
         "dump": Entry("walrusmq.cli.storage.dump", "Show and check the files of segments."),
     },

@@ -4,8 +4,10 @@ import asyncio
 import os
 import shutil
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 from support.metadata.image_check import check_image
@@ -20,6 +22,7 @@ from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.segments.restarts import progress
+from walrusmq.segments.restarts.folder_use import FolderStamps
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
@@ -216,31 +219,51 @@ async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -
         await asyncio.gather(*(node.stop() for node in restored))
 
 
-@pytest.mark.parametrize(("part", "copy_file"), [("", shutil.copy), ("topics", shutil.copy), ("topics", shutil.copy2)])
+async def crash(node: Node) -> None:
+    """`Node.kill` alone still renews the stamps."""
+    with patch.object(FolderStamps, "renew"):
+        await node.kill()
+
+
+@pytest.mark.parametrize(("part", "copy_file"), list(product(["", "topics"], [shutil.copy, shutil.copy2])))
 async def test_a_backup_that_is_copied_over_a_crashed_node_reuses_nothing(tmp_path, monkeypatch, part, copy_file):
     """The files keep their ids, and the backup has the stamps of the same run."""
     monkeypatch.setattr(progress, "TIME_STEP_MS", 0)
+    monkeypatch.setattr(progress, "MARK_S", 0)
     data = tmp_path / "data"
     async with running_node(data) as node, await Wire.to(node) as wire:
         await create_topic(wire, "used")
         await put_as_new_producer(node, "used", b"saved")
-        shutil.copytree(data / part, tmp_path / "backup")
+        shutil.copytree(data / part, tmp_path / "backup", ignore=shutil.ignore_patterns("*.new"))
 
         counted = {(data / progress.OUTER_PROGRESS_FILE).read_bytes()}
         while len(counted) < 3:
             lost = await put_as_new_producer(node, "used", b"lost")
             counted.add((data / progress.OUTER_PROGRESS_FILE).read_bytes())
-        await node.kill()
+        await crash(node)
 
     shutil.copytree(tmp_path / "backup", data / part, copy_function=copy_file, dirs_exist_ok=True)
     async with running_node(data) as node:
         assert (await put_as_new_producer(node, "used", b"new")).offset > lost.offset
 
 
-async def test_a_crash_alone_leaves_no_gap(tmp_path: Path) -> None:
+def hand_to_group(folder: Path) -> None:
+    """What Kubernetes does for ``fsGroup`` before each start. It changes each file's ctime."""
+    for path in (folder, *folder.rglob("*")):
+        if hasattr(os, "chown"):
+            os.chown(path, -1, os.getgid())
+        path.chmod(path.stat().st_mode | 0o060)
+
+
+@pytest.mark.parametrize("between", [lambda _: None, hand_to_group], ids=["alone", "fsGroup"])
+async def test_a_crash_alone_leaves_no_gap(tmp_path: Path, monkeypatch, between) -> None:
+    for name in ("TIME_STEP_MS", "COUNT_S", "MARK_S"):
+        monkeypatch.setattr(progress, name, 0)
+
     for offset in range(3):
+        between(tmp_path)
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             if not offset:
                 await create_topic(wire, "used")
             assert (await put_as_new_producer(node, "used", b"x")).offset == offset
-            await node.kill()
+            await crash(node)

@@ -276,7 +276,7 @@ async def test_damage_is_passed_over_only_with_a_warning(tmp_path, last, caplog)
     segment.unlink()
     message = await refusal(tmp_path, name="partly")
     assert "offsets 0 to 1 of t-0" in message
-    async with restored_node(tmp_path, "partly", restore=message.rpartition(" ")[2]) as new:
+    async with restored_node(tmp_path, "partly", allow_incomplete_backup=True) as new:
         assert await put([new], "t", b"d") > 2
         assert await committed(new, "ahead") == 2
     assert "left out offsets 0 to 1 of t-0" in caplog.text
@@ -355,7 +355,7 @@ async def test_damage_inside_the_committed_offsets_does_not_prevent_a_restore(tm
         if b"behind" in path.read_bytes():
             flip(path, 70)
     message = await refusal(tmp_path)
-    assert "name the snapshot" in message
-    async with restored_node(tmp_path, restore=message.rpartition(" ")[2]) as new:
+    assert message.endswith("set allow.incomplete.backup=true")
+    async with restored_node(tmp_path, allow_incomplete_backup=True) as new:
         assert await values(new) == [b"a", b"b"]
     assert " of __consumer_offsets-" in caplog.text

@@ -99,17 +99,21 @@ async def test_what_a_check_says_of_the_folder_that_the_cluster_came_from(bench,
             raise NotRestorable("no") if case == "gone" else StoreError("no")
         return "as found"
 
-    by_folder = {} if "deleted" in case else {"old": []}
-    sources = SimpleNamespace(read=nothing, load=nothing, choose=lambda *_: None, by_folder=by_folder)
+    by_folder = {source.name.folder: [source.name]} | ({} if "deleted" in case else {"old": []})
+    sources = SimpleNamespace(read=nothing, load_at=nothing, choose=lambda *_: None, by_folder=by_folder)
     survey = SimpleNamespace(source=source, run=nothing, missing=case == "missing")
     monkeypatch.setattr(check, "open_bucket", lambda *_: SimpleNamespace(close=bench.noting("close", 0)))
     monkeypatch.setattr(check, "Sources", lambda *_: sources)
-    monkeypatch.setattr(check, "Survey", lambda *_, reads_all: reads_all and survey)
+    monkeypatch.setattr(check, "Survey", lambda *_, reads_all, is_exact: reads_all and survey)
     monkeypatch.setattr(check, "why_needed", why_needed)
 
-    found = await check.check_store(SimpleNamespace(root="s3://bucket"), bench.parts.settings)
+    found = await check.check_store(SimpleNamespace(root="s3://bucket", name=""), bench.parts.settings)
 
-    assert (found, found.corrupt_snapshot, bench.diary()) == ((survey, *result), None, ["0 close"])
+    assert (found, found.corrupt_snapshot, bench.diary()) == (
+        (survey, *result, by_folder[source.name.folder]),
+        None,
+        ["0 close"],
+    )
     source.name = None
     assert found.corrupt_snapshot == "newest"
 

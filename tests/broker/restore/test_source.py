@@ -76,6 +76,24 @@ async def test_a_practice_that_outlives_its_original_is_not_taken_for_it(tmp_pat
         assert old.image.store.folder in new.me.restored_from
 
 
+@pytest.mark.parametrize("kind", ["restore", "copy"])
+async def test_a_trial_that_its_original_outlives_does_not_block_a_restore(tmp_path, caplog, kind):
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+        if kind == "copy":
+            shutil.copytree(tmp_path / "old", tmp_path / "trial", ignore=shutil.ignore_patterns("*.new"))
+        setting = "remote_storage_url" if kind == "copy" else "restore"
+        async with running_node(tmp_path / "trial", **QUICK, **{setting: url_of(tmp_path)}) as trial:
+            await until(lambda: trial.image.store.folder not in ("", old.image.store.folder))
+            await next_snapshot(trial)
+        await seal(old)
+        await next_snapshot(old)
+
+    async with restored_node(tmp_path) as new:
+        assert await values(new) == [b"a", b"b", b"c"]
+    assert f"its original has outlived: {url_of(tmp_path)}/{trial.image.store.folder}" in caplog.text
+
+
 async def test_segments_that_were_stored_after_a_practice_keep_their_folder_and_their_line(tmp_path):
     async with old_node(tmp_path) as old:
         await next_snapshot(old)

@@ -126,6 +126,23 @@ async def test_huge_gaps_are_kept_through_the_gateway_of_rotating_nodes(
         assert [each.offset for each in await asyncio.to_thread(read, gateway, "t")] == offsets
 
 
+@pytest.mark.parametrize("later", [0, 2])
+def test_a_jump_is_no_lag_on_the_target(source: Broker, target: Broker, copy: Copy, capsys, later: int) -> None:
+    servers = source.bootstrap_servers
+    end = LONGEST + 50_000
+    source.create_topic("t", retention_ms=-1)
+    place(servers, "t", placed(0, 3, 0, 1, 2), placed(3, LONGEST), placed(LONGEST, end))
+    if later:
+        place(servers, "t", placed(end, end + later, *range(end, end + later)))
+    commit(servers, "g", "t", 1)
+
+    assert copy("t")[0] == copy("t")[0] == 0
+    assert_same_offsets(servers, target.bootstrap_servers, "t")
+    assert target.lag("g") == 2 + later
+    assert main(["topics", "describe", "t", "-b", target.bootstrap_servers]) == 0
+    assert f"t: 1 partition, {3 + later} records" in capsys.readouterr().out
+
+
 def test_commands_count_no_gap_as_a_record(
     source: Broker, target: Broker, copy: Copy, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, running_node
-from support.nodes.embedded_clusters import put, roll
+from support.nodes.embedded_clusters import put, roll, three_nodes
 from support.segments.journaled import Journaled
 from support.segments.transactional_log import abort, commit, write
 
@@ -175,3 +175,41 @@ def test_markers_and_aborts_are_shown_and_checked(capsys: Captured, tmp_path: Pa
     assert "differ in 1 of their aborts" in dumped(capsys, path)["segment"][0]["problems"][0]
     path.write_bytes(b"nonsense")
     assert "unusable" in dumped(capsys, path)["segment"][0]["problems"][0]
+
+
+def test_a_whole_backup_lacks_nothing(log: Path, capsys: Captured) -> None:
+    assert main(["dump", str(log.parents[2])]) == 0
+    assert "INCOMPLETE" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("pattern", "loss"),
+    [
+        ("topics/*/0000000001.log", "orders-0 lacks records of offsets 0 to 1"),
+        ("metadata/*.log", "its metadata can't be read"),
+        ("node.json", "node.json is missing"),
+    ],
+)
+def test_a_backup_that_lacks_a_file_fails(log: Path, capsys: Captured, pattern: str, loss: str) -> None:
+    backup = log.parents[2]
+    for path in backup.glob(pattern):
+        path.unlink()
+
+    assert main(["dump", str(backup)]) == 1
+    assert f"INCOMPLETE {backup}: {loss}" in capsys.readouterr().out
+
+
+@pytest.mark.medium
+async def test_each_node_of_a_cluster_must_have_only_its_own_replicas(tmp_path: Path, capsys: Captured) -> None:
+    async with three_nodes(tmp_path, default_replication_factor=1) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        for leader in (1, 2, 3):
+            await roll(nodes, "t", leader)
+            await put(nodes, "t", b"x")
+
+    assert [main(["dump", str(tmp_path / name)]) for name in "123"] == [0, 0, 0]
+    for name in "23":  # one has a sealed segment, and one the open segment
+        for path in (tmp_path / name).glob("topics/*/*.log"):
+            path.write_bytes(b"")
+        assert main(["dump", str(tmp_path / name)]) == 1
+        assert "t-0 lacks records" in capsys.readouterr().out

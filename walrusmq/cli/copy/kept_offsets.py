@@ -18,6 +18,9 @@ from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import KEY_OVERHEAD_BYTES, MAX_KEYS_BYTES, deleted_keys
 from walrusmq.cli.copy.partitions import Broken, PartitionCopy
 from walrusmq.cli.copy.topics import RetentionPolicy
+from walrusmq.cli.output.explanations import refusal
+from walrusmq.cli.parsing.commands import Failed
+from walrusmq.cli.topics.rollover import refused_rollovers
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, Fields, Unsent, encode_placed_batch, one_by_one, size_of
 from walrusmq.client.errors import ClientError
@@ -32,6 +35,8 @@ if TYPE_CHECKING:
 
 MAX_EMPTY_OFFSETS = 2**31 - 1
 """The most offsets that a batch's header can cover."""
+JUMP_OFFSETS = 2**31 - 1
+"""A gap of this size is a jump, as after a restore. A node seals a segment by itself once it has so many offsets."""
 MAX_LEADING_GAP = 1_000
 """A longer gap before a batch's first record gets an empty batch, which readers skip without unpacking anything."""
 MAX_INNER_GAP = 2**18
@@ -164,6 +169,26 @@ class PlacingCopy(PartitionCopy):
         if end - self.target_end > modes.MAX_GAP:
             raise Broken(modes.jump_in_words(self.where, self.target_end, end))
 
+        # The target leaves a batch out of lag if it has a segment to itself. So the odd part goes first, between seals.
+        if end - self.target_end >= JUMP_OFFSETS:
+            await self._seal()
+            if odd := (end - self.target_end) % JUMP_OFFSETS:
+                await self._cover(self.target_end + odd)
+                await self._seal()
+        await self._cover(end)
+
+    async def _seal(self) -> None:
+        """Seal the target's open segment. The copy is right without that, so a refusal is only reported."""
+        refusals = refused_rollovers(self._target, self.where.topic, [self.where.partition])
+        try:
+            reasons = [refusal(each.error_code, "sealing its segment", each.error_message) async for each in refusals]
+        except (Failed, ClientError) as error:
+            reasons = [str(error)]
+
+        for reason in reasons:
+            self._progress.notify(f"{self.where}: the target may count a jump in the offsets as lag: {reason}")
+
+    async def _cover(self, end: int) -> None:
         backoff = self._target.backoff()
         while self.target_end < end:
             try:

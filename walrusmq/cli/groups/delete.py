@@ -10,6 +10,7 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.groups.watch import require_group
 from walrusmq.cli.parsing.commands import Failed, command, confirm, json_option, listed, show_result, tell
 from walrusmq.cli.parsing.doubts import yes_option
+from walrusmq.cli.parsing.moments import duration_ms_of
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
@@ -33,20 +34,6 @@ class Choice(NamedTuple):
         return not self.patterns or any(fnmatchcase(name, pattern) for pattern in self.patterns)
 
 
-def _duration_ms(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
-    from walrusmq.broker.settings.typed_values import WrongValue, parse_duration
-
-    if text is None:
-        return None
-    if not text.strip()[-1:].isalpha():
-        raise click.BadParameter(f"{text!r} isn't a duration with a unit, such as 30d or 12h")
-
-    try:
-        return parse_duration(text)
-    except WrongValue as error:
-        raise click.BadParameter(str(error)) from None
-
-
 @command("delete")
 @click.argument("names", metavar="[GROUP]...", nargs=-1)
 @click.option(
@@ -59,7 +46,7 @@ def _duration_ms(_: click.Context, __: click.Parameter, text: str | None) -> int
 @click.option(
     "--idle",
     "idle_ms",
-    callback=_duration_ms,
+    callback=duration_ms_of,
     metavar="DURATION",
     help="Choose the groups that have had no member and no commit for this long, such as 30d.",
 )

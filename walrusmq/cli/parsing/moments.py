@@ -3,6 +3,8 @@
 import re
 from datetime import UTC, datetime, time, timedelta
 
+import click
+
 from walrusmq.findings.wording import duration_text as duration_text
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 from walrusmq.runtime.timing import clocks
@@ -40,6 +42,21 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
     except ValueError, OverflowError:
         pass
     raise ValueError(f"{text[:MAX_CHARACTERS]!r} isn't a time like {EXAMPLES}{cause}")
+
+
+def duration_ms_of(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
+    """The callback of an option that takes a duration with a unit."""
+    from walrusmq.broker.settings.typed_values import WrongValue, parse_duration
+
+    if text is None:
+        return None
+    if not text.strip()[-1:].isalpha():
+        raise click.BadParameter(f"{text!r} isn't a duration with a unit, such as 30d or 12h")
+
+    try:
+        return parse_duration(text)
+    except WrongValue as error:
+        raise click.BadParameter(str(error)) from None
 
 
 def _moment(text: str, now: datetime) -> datetime:

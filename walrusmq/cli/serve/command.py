@@ -26,7 +26,7 @@ from walrusmq.cli.processes.streams import run_server
 from walrusmq.cli.serve.blocked_loop import watch_loop
 from walrusmq.cli.serve.log_lines import aim_logged_commands, log_to_stderr
 from walrusmq.cli.serve.ready_file import JsonFile, Readiness
-from walrusmq.cli.serve.settings_command import PRESET, settings_command
+from walrusmq.cli.serve.settings_command import PRESET, at_option, settings_command
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.limits.process import collect_garbage_quickly
 from walrusmq.runtime.network.address import Address
@@ -72,6 +72,7 @@ def _preset_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None)
 
 @settings_command("serve", examples=EXAMPLES)
 @click.option("--json", "as_json", is_flag=True, help="Print the ready line as JSON.")
+@at_option
 @click.option("--stop-at-eof", is_flag=True, hidden=True)
 @click.option("--dev-node", "wait_for_dev", type=ExpandedPath(), callback=_preset_dev_node, hidden=True)
 def serve(settings: Settings, as_json: bool, stop_at_eof: bool, wait_for_dev: Callable[[], None] | None) -> int:
@@ -79,6 +80,9 @@ def serve(settings: Settings, as_json: bool, stop_at_eof: bool, wait_for_dev: Ca
 
     This starts one node with one data folder. Any Kafka client can connect to it.
     """
+    if settings.restore_timestamp is not None and settings.restore is None:
+        raise click.UsageError("--at and restore.timestamp need --restore URL")
+
     log_to_stderr(settings.log_level, settings.log_format)
     # `walrusmq dev` holds the other end of standard input, so its nodes stop even if it is killed.
     return run_server(_serve(settings, as_json, system.wait_for_eof if stop_at_eof else wait_for_dev))

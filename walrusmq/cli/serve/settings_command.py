@@ -33,6 +33,7 @@ from walrusmq.broker.settings.value_types import (
 from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import SHOWS_ALL, Command, Failed, Option
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 
 MAIN_SETTINGS = (
     "data.dir",
@@ -169,6 +170,30 @@ class SettingOption(Option):
 def settings_command(name: str, **more: Any) -> Callable[[Callable[..., int | None]], SettingsCommand]:
     """Make a command from a function with a parameter ``settings``."""
     return click.command(name, cls=SettingsCommand, **more)
+
+
+def _preset_timestamp(ctx: click.Context, _: click.Parameter, text: str | None) -> None:
+    if text is None:
+        return
+    from walrusmq.cli.parsing.moments import parse_moment
+
+    try:
+        moment = parse_moment(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+    if moment > clocks.wall_datetime():
+        raise click.BadParameter("that is in the future. For the newest snapshot, leave it out")
+    ctx.meta[PRESET] = ctx.meta.get(PRESET, {}) | {"restore.timestamp": round(moment.timestamp() * 1000)}
+
+
+at_option = click.option(
+    "--at",
+    metavar="TIME",
+    callback=_preset_timestamp,
+    expose_value=False,
+    help="Restore the last snapshot from before this time, such as 2h or 2026-01-31T12:00, and nothing later.",
+)
 
 
 def _setting_options() -> Iterator[SettingOption]:

@@ -6,6 +6,10 @@ from pathlib import Path
 
 import click
 
+from walrusmq.broker.data_folder import DataFolderError
+from walrusmq.broker.metadata.commands import NewerFeatureLevel
+from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
+from walrusmq.broker.partitions.backup_folder import find_losses, is_data_folder
 from walrusmq.broker.partitions.inspection import Batch, Corruption, Inspection, logs_behind_journal, logs_in
 from walrusmq.cli import FAILED
 from walrusmq.cli.consume.record_lines import json_line, shown_line
@@ -13,6 +17,7 @@ from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import Failed, command, json_option
 from walrusmq.cli.parsing.paths import ExpandedPath
 from walrusmq.client.records import Record
+from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.compression import Codec
@@ -40,13 +45,18 @@ CODECS = {int(codec): codec.name.lower() for codec in Codec}
 def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bool) -> int:
     """Show and check the files of segments.
 
-    For a file, this prints batches, index and checks. For a folder, it checks all segments in it. It only reads, so the
-    node may be running. It exits with 1 if it finds corruption.
+    For a file, this prints batches, index and checks. For a folder, it checks all segments in it. For a data folder or
+    its backup, it also finds the records that are missing. It only reads, so the node may be running. It exits with 1
+    if it finds corruption, or a loss.
     """
     is_intact = True
     is_brief = all(path.is_dir() for path in paths) and not with_records
     for path in paths:
         _warn_about_journal(path)
+
+    if not exports:
+        for path in paths:
+            is_intact &= _show_losses(path, as_json)
 
     logs = [log for path in paths for log in _logs(path)]
     if exports:
@@ -75,6 +85,22 @@ def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bo
             is_intact &= not segment.problems
 
     return 0 if is_intact else FAILED
+
+
+def _show_losses(path: Path, as_json: bool) -> bool:
+    """Compare a data folder with its metadata. Returns whether it lacks nothing."""
+    if not is_data_folder(path):
+        return True
+
+    try:
+        losses = find_losses(path)
+    except (OSError, DataFolderError, MetadataDamaged, NewerFormat, NewerFeatureLevel, UnreadableSnapshot) as error:
+        losses = [f"its metadata can't be read: {error}"]
+
+    for loss in losses:
+        text = f"{click.style('INCOMPLETE', fg='red', bold=True)} {printable(f'{path}: {loss}')}"
+        _show(as_json, {"type": "loss", "path": str(path), "what": loss}, text)
+    return not losses
 
 
 def _export(logs: list[Path]) -> int:
