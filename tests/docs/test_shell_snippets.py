@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from support.processes.broker_process import free_address
 from support.processes.pages import ROOT, Terminal, commands, snippets
-from support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -106,7 +105,7 @@ def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
-    back_up, restore, empty_stamps, *_ = (
+    *_, back_up, restore, empty_stamps = (
         snippet.replace("/backups/", "") for snippet in snippets("docs/guides/backup.md")
     )
     terminal.serve("walrusmq serve")
@@ -124,53 +123,21 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     assert terminal.run("walrusmq topics purge logs --older-than 0s --yes 2>&1") == "purged 1 record from logs\n"
 
 
-def newest_snapshot(store: Path) -> Path:
-    return max(path for path in store.glob("*/snapshots/*") if "#" not in path.name)  # "#" marks an unfinished upload
-
-
-def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal, tmp_path: Path) -> None:
-    store = tmp_path / "store"
-    store.mkdir()
-    (tmp_path / "other").mkdir()
-    live, rescue = free_address(), free_address()
-    terminal.environment |= {"WALRUS_INTERNAL_LISTEN": "0", "WALRUS_HTTP_LISTEN": "0", "WALRUS_BOOTSTRAP": live}
-    serve_live = f"walrusmq serve --listen {live} --remote-storage-url {store.as_uri()}"
-
-    terminal.serve(serve_live)
+def test_a_store_is_backed_up_proved_and_restored(terminal: Terminal, tmp_path: Path) -> None:
+    serve, back_up, prove, restore, *_ = (
+        snippet.replace("s3://", f"{tmp_path.as_uri()}/") for snippet in snippets("docs/guides/backup.md")
+    )
+    terminal.serve(serve)
     terminal.run("walrusmq produce orders tea milk; walrusmq consume orders --group billing --max 1")
     terminal.close()  # which takes a snapshot
-    of_the_stop = newest_snapshot(store)
 
-    terminal.serve(serve_live)
-    eventually(lambda: newest_snapshot(store) != of_the_stop)  # which the node deletes then, unless it is the oldest
-    snapshot = newest_snapshot(store)
-    terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
+    terminal.run(back_up)
+    terminal.run("rm -r records walrus-data")
+    assert terminal.run(prove).endswith("all objects are intact\n")
 
-    recipe = snippets("docs/guides/backup.md")[-2].replace("localhost:9592", rescue).replace("live:9092", live)
-    recipe = recipe.replace("s3://records/rescue", (tmp_path / "other").as_uri())
-    serve, copy = commands(recipe.replace("SNAPSHOT_URL", snapshot.as_uri()))
-    terminal.serve(serve)
-    terminal.run(copy)
-
-    assert terminal.run("walrusmq consume orders; walrusmq consume other") == "tea\nmilk\nlater\n"
+    terminal.serve(f"{restore.strip()} --at now")
+    assert terminal.run("walrusmq consume orders") == "tea\nmilk\n"
     assert terminal.run("walrusmq consume orders --group billing") == "milk\n"
-    assert list(store.glob("*/snapshots")) == [snapshot.parent], "a later restore finds only the live cluster"
-
-
-def test_one_deleted_topic_comes_back_from_a_clusters_backup(cluster: Terminal) -> None:
-    rescue = free_address()
-    cluster.run("mkdir backup; cp -r walrus-data/metadata walrus-data/node.json walrus-data/topics backup")
-    cluster.run("walrusmq topics delete logs --yes")
-    (live, *_) = json.loads(cluster.run("walrusmq nodes --json"))["nodes"]
-
-    recipe = snippets("docs/guides/backup.md")[-1].replace("/backups/monday/node-1", "backup")
-    *prepare, serve = commands(recipe.replace("localhost:9592", rescue))
-    cluster.run("\n".join(prepare))
-    cluster.serve(serve)
-    cluster.run(f"walrusmq copy logs --from {rescue} --to {live['listen']}")
-
-    assert cluster.run(f"walrusmq consume logs -b {live['listen']}") == "hello\n"
-    assert len(json.loads(cluster.run(f"walrusmq nodes --json -b {live['listen']}"))["nodes"]) == 3
 
 
 WHOLE_NODES = ("--growth", "--merges", "--brokers", "--store")

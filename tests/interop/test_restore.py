@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.clients.confluent import produce_numbers
-from support.external.buckets import SECRET_KEY, moto_server, s3_settings
+from support.external.buckets import SECRET_KEY, s3_settings, seaweed_server
 from support.processes.broker_process import BrokerProcess, free_port
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -26,7 +26,7 @@ def store(request, tmp_path):
     if request.param == "folder":
         yield {"remote.storage.url": f"file://{tmp_path}/bucket"}
     else:
-        with moto_server(tmp_path) as port:
+        with seaweed_server(tmp_path) as port:
             yield s3_settings(port)
 
 

@@ -21,8 +21,8 @@ from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.timing.clocks import SystemClock
-from walrusmq.segments.restarts import progress
-from walrusmq.segments.restarts.folder_use import FolderStamps
+from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
+from walrusmq.segments.restarts import folder_use, progress
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
@@ -220,9 +220,10 @@ async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -
 
 
 async def crash(node: Node) -> None:
-    """`Node.kill` alone still renews the stamps."""
-    with patch.object(FolderStamps, "renew"):
+    """`Node.kill` alone leaves new stamps, and the file of a clean shutdown."""
+    with patch.object(folder_use, "stamp"), patch.object(progress.Progress, "begin"):
         await node.kill()
+    os.unlink(f"{node.settings.data_dir}/{CLEAN_SHUTDOWN_FILE}")
 
 
 @pytest.mark.parametrize(("part", "copy_file"), list(product(["", "topics"], [shutil.copy, shutil.copy2])))

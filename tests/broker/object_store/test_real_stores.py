@@ -12,8 +12,10 @@ from random import Random
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from support.external.buckets import ACCESS_KEY, SECRET_KEY, azurite_store, moto_server, s3_settings, seaweed_server
+from support.external.buckets import ACCESS_KEY, SECRET_KEY, azurite_store, s3_settings, seaweed_server
 from support.nodes.embedded import running_node, settings
+from support.nodes.embedded_clusters import put
+from support.nodes.restores import next_snapshot, old_node, restored_node, seal, url_of, values
 from support.nodes.sealed_replicas import create, sealed, write_segment
 from support.nodes.tiered import stored, warnings
 from support.processes.broker_process import BrokerProcess, StartBroker, free_port, installed_command
@@ -32,12 +34,11 @@ pytestmark = pytest.mark.slow
 LOCAL_BYTES = 12 << 20
 RECORD_BYTES = 1 << 18
 NEW_BUCKET = {"remote.storage.url": "s3://new/cluster"}
-NEEDS_WEED = pytest.mark.skipif(shutil.which("weed") is None, reason="needs SeaweedFS")
 NEEDS_AZURITE = pytest.mark.skipif(shutil.which("azurite-blob") is None, reason="needs `npm install -g azurite`")
 AZURITE = pytest.param("azurite", marks=[NEEDS_AZURITE, pytest.mark.soak])
 
 
-@pytest.fixture(scope="module", params=["folder", "moto", pytest.param("seaweed", marks=NEEDS_WEED), AZURITE])
+@pytest.fixture(scope="module", params=["folder", "seaweed", AZURITE])
 def store(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
     """The settings for a store."""
     folder = tmp_path_factory.mktemp(request.param)
@@ -47,7 +48,7 @@ def store(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
         with azurite_store(folder) as given:
             yield given
     else:
-        with (moto_server if request.param == "moto" else seaweed_server)(folder) as port:
+        with seaweed_server(folder) as port:
             yield s3_settings(port)
 
 
@@ -105,6 +106,28 @@ async def test_an_object_that_is_too_short_counts_as_damaged(store: dict[str, st
         await bucket.close()
 
 
+async def test_a_backup_goes_to_a_store_with_other_keys_and_a_cluster_comes_back_from_it(store, tmp_path: Path) -> None:
+    url = store["remote.storage.url"] + "-backup"
+    large = [Random(number).randbytes(RECORD_BYTES) for number in range(24)]  # more than one part
+    async with old_node(tmp_path) as old:
+        for value in large:
+            await put([old], "t", value)
+        await seal(old)
+        await next_snapshot(old)
+
+    (keys := tmp_path / "backup.toml").write_text("".join(f'"{name}" = "{text}"\n' for name, text in store.items()))
+    for words in (
+        ["backup", url, "--keep", "1", "--remote-storage-url", url_of(tmp_path), "--to-config", keys],
+        ["store", "check", url, "--max-age", "1h", "--config", keys],
+    ):
+        done = await asyncio.to_thread(subprocess.run, [*installed_command(), *words], capture_output=True, text=True)
+        assert (done.returncode, done.stderr) == (0, "")
+
+    shutil.rmtree(tmp_path / "bucket")
+    async with restored_node(tmp_path, **store | {"remote.storage.url": f"{url}-new"}, restore=url) as new:
+        assert await values(new) == [b"a", b"b", b"c", *large]
+
+
 def test_a_topic_ten_times_the_local_limit_is_read_back_exactly_with_flat_memory(
     store: dict[str, str], start_broker: StartBroker
 ) -> None:
@@ -115,19 +138,19 @@ def test_a_topic_ten_times_the_local_limit_is_read_back_exactly_with_flat_memory
     def on_disk(folder: str) -> int:
         return int(subprocess.run(["du", "-sb", broker.data / folder], capture_output=True).stdout.split()[0])
 
-    producer, values = Producer({"bootstrap.servers": broker.bootstrap}), Random(0)
+    producer, drawn = Producer({"bootstrap.servers": broker.bootstrap}), Random(0)
     for number in range(1, count + 1):
-        producer.produce("t", values.randbytes(RECORD_BYTES))
+        producer.produce("t", drawn.randbytes(RECORD_BYTES))
         if number % (count // 10) == 0:
             assert not producer.flush(PROCESS_PATIENCE_S)
             eventually(lambda: not broker.metric("walrus_store_backlog_bytes"))
             memory_mb.append(broker.memory_mb())
     eventually(lambda: on_disk("topics") < 3 * LOCAL_BYTES)
-    consumer, values = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g"}), Random(0)
+    consumer, drawn = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g"}), Random(0)
     consumer.assign([TopicPartition("t", 0, 0)])
     for number in range(count):
         record = consumer.poll(PROCESS_PATIENCE_S)
-        assert (record.offset(), record.value()) == (number, values.randbytes(RECORD_BYTES))
+        assert (record.offset(), record.value()) == (number, drawn.randbytes(RECORD_BYTES))
         if number % (count // 10) == 0:
             memory_mb.append(broker.memory_mb())
     consumer.close()
@@ -136,7 +159,6 @@ def test_a_topic_ten_times_the_local_limit_is_read_back_exactly_with_flat_memory
     assert "ERROR" not in broker.log_text().upper()
 
 
-@NEEDS_WEED
 async def test_a_store_that_creates_its_bucket_at_the_first_write_gets_that_write(tmp_path: Path) -> None:
     with seaweed_server(tmp_path) as port:
         async with running_node(tmp_path / "data", **s3_settings(port) | NEW_BUCKET) as node:
@@ -144,7 +166,19 @@ async def test_a_store_that_creates_its_bucket_at_the_first_write_gets_that_writ
 
 
 async def test_a_missing_bucket_is_reported_if_the_store_does_not_create_it(tmp_path: Path) -> None:
-    with moto_server(tmp_path) as port:
+    body = "<?xml version='1.0'?><Error><Code>NoSuchBucket</Code><Message>It does not exist</Message></Error>"
+
+    async def no_bucket(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        head = await reader.readuntil(b"\r\n\r\n")
+        if length := re.search(rb"(?i)content-length: (\d+)", head):
+            await reader.readexactly(int(length[1]))
+        writer.write(
+            f"HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        )
+        writer.close()
+
+    async with await asyncio.start_server(no_bucket, "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
         async with running_node(tmp_path / "data", **s3_settings(port) | NEW_BUCKET) as node:
             await until(lambda: warnings(node))
             assert "the bucket of s3://new/cluster doesn't exist" in warnings(node)

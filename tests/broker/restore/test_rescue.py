@@ -1,4 +1,4 @@
-"""A temporary node restores one snapshot of a cluster that is still running, to bring back a deleted topic."""
+"""A node restores one snapshot of a cluster that is still running."""
 
 import pytest
 from support.nodes.embedded import Wire

@@ -4,9 +4,9 @@ import asyncio
 import hmac
 import json
 import os
+import shutil
 import socket
 import subprocess
-import sys
 import urllib.request
 from base64 import b64encode
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -16,6 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
 from support.processes.broker_process import free_port
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -123,7 +124,10 @@ def is_listening(port: int) -> bool:
 
 @contextmanager
 def seaweed_server(folder: Path) -> Iterator[int]:
-    """Like `moto_server`, with SeaweedFS, which checks signatures. It needs the program ``weed``."""
+    """A real S3 server with the bucket ``records``. Gives its port. Skips the test without SeaweedFS."""
+    if shutil.which("weed") is None:
+        pytest.skip("needs SeaweedFS")
+
     ports = {
         f"{part}.port{kind}": free_port() for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")
     }
@@ -142,21 +146,6 @@ def seaweed_server(folder: Path) -> Iterator[int]:
             request = urllib.request.Request(f"http://127.0.0.1:{ports['filer.port']}/buckets/records/", method="POST")
             urllib.request.urlopen(request, timeout=PROCESS_PATIENCE_S).close()
             yield ports["s3.port"]
-        finally:
-            server.kill()
-
-
-@contextmanager
-def moto_server(folder: Path) -> Iterator[int]:
-    """An S3 server with the bucket ``records``. Gives its port."""
-    port = free_port()
-    command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)]
-    with (folder / "moto.log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log) as server:
-        try:
-            eventually(lambda: is_listening(port))
-            request = urllib.request.Request(f"http://127.0.0.1:{port}/records", method="PUT")
-            urllib.request.urlopen(request, timeout=PROCESS_PATIENCE_S).close()
-            yield port
         finally:
             server.kill()
 
