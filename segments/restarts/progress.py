@@ -35,6 +35,7 @@ TIME_STEP_MS = 2_000
 """The coarsest file systems round modification times to this."""
 
 _FIELDS = Struct(">Iqqq")
+_MARK = re.compile(r"([0-9]{1,10})-([0-9]{1,19})-([0-9]{1,19})")
 
 
 class Counts(NamedTuple):
@@ -102,8 +103,9 @@ class Progress:
 
     def _read_marks(self, stamped: Counts) -> Iterator[Counts]:
         for name in self._files.listdir(self._marks) if self._files.exists(self._marks) else ():
-            if match := re.fullmatch(f"{stamped.stamp_checksum}-([0-9]+)-([0-9]+)", name.removesuffix(UNFINISHED)):
-                yield stamped._replace(writes=int(match[1]), synced_writes=int(match[2]))
+            match = _MARK.fullmatch(name.removesuffix(UNFINISHED))
+            if match and int(match[1]) == stamped.stamp_checksum:
+                yield stamped._replace(writes=int(match[2]), synced_writes=int(match[3]))
 
     def _leave_mark(self, counts: Counts) -> None:
         files = self._files

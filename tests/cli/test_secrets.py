@@ -53,6 +53,7 @@ ARGUMENTS = {
     "dump": "data/metadata",
     "copy": "t --to {bootstrap}",
     "store check": "file:///nowhere",
+    "backup": "file:///nowhere/safe --remote-storage-url file:///nowhere",
     "schemas show": "t-value",
     "schemas register": "t-value.avsc --subject t-value",
     "schemas check": "t-value.avsc --subject t-value",
