@@ -131,7 +131,11 @@ class Snapshots:
         """Whether that snapshot is from a stop of the whole cluster."""
         self._described: SnapshotName | None = None
         self._newest_ms: int | None = None
-        """When the newest snapshot was taken, or else when this node became the controller. None on other nodes."""
+        """When the newest snapshot was taken, as far as the controller knows. None on other nodes."""
+        self._seen_ms: int | None = None
+        """The same on another node. As the next controller, it may not reach the store to find out."""
+        self._looked_ms = 0
+        """When such a node last listed the snapshots."""
         self._due_ms = 0
 
         self._sealed_ms: int | None = None
@@ -205,9 +209,12 @@ class Snapshots:
         if not (self._is_controller and self._interval_ms):
             self._resign()
             await self._cuts.forget()
+            await self._look_for_newest(now_ms)
             return
 
         self._watch_stale()
+        if self._newest_ms is None:
+            self._newest_ms = self._seen_ms
         if self._newest_ms is None or self._newest_ms > now_ms:  # after a wrong clock, the age counts from now
             self._newest_ms = now_ms
 
@@ -230,7 +237,22 @@ class Snapshots:
                 self.store_soon()
             self._health.worked(OPERATION)
 
+    async def _look_for_newest(self, now_ms: int) -> None:
+        """Note the time of the newest snapshot, once in each interval."""
+        folder = self._image.store.folder
+        if not (folder and self._interval_ms) or 0 <= now_ms - self._looked_ms < self._interval_ms:
+            return
+
+        self._looked_ms = now_ms
+        try:
+            kept = await snapshots_in(self._bucket, folder)
+        except StoreError as error:  # the claim reports a store that fails
+            logger.debug("the snapshots can't be listed: %s", error)
+        else:
+            self._seen_ms = kept[-1].taken_ms if kept else None
+
     def _resign(self) -> None:
+        self._seen_ms = self._newest_ms or self._seen_ms
         self._newest_ms = None
         self._sealed_ms = None
         self._due_ms = 0
@@ -371,6 +393,7 @@ class Snapshots:
                 cut = {} if wait_s is None else await self._cuts.newest_ready(wait_s) or {}
 
             copied = await slicer.run(self._copy_image(due_offsets, cut))
+            copied_ms = self._parts.clock.now_ms()
             # While the cluster goes on, the stop of one node isn't expected to bring newer offsets.
             stale = await self._settle_stale(copied, kept, taken_ms, expects_offsets=is_final or wait_s is not None)
 
@@ -379,7 +402,9 @@ class Snapshots:
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
                 raise StoreError("the cluster's folder has changed meanwhile")
 
-            description = self._describe(kept, stale)._replace(unstored=unstored, is_final=is_final)
+            description = self._describe(kept, stale)._replace(
+                unstored=unstored, is_final=is_final, copied_ms=copied_ms
+            )
             name = SnapshotName(folder, image.applied_index, taken_ms)
             self._claim.record_created(name.key)
             encoded = await slicer.run(image.snapshot_in_steps())

@@ -192,6 +192,26 @@ async def test_only_a_controller_with_an_interval_takes_snapshots_but_any_node_t
     assert await node.kept() == [2] * bool(interval_s)
 
 
+async def test_a_new_controller_knows_the_age_of_the_newest_snapshot_while_the_store_is_down(bench):
+    node = Controller(bench)
+    await node.run(1)
+    node.snapshots, bench.log.leader = node.start(), 2
+    await node.run(9)
+
+    node.is_gone = True
+    await node.run(190, step_s=10)
+    bench.log.leader = 1
+    await node.run(1)
+    assert (node.snapshots.age_s, OPERATION in node.problems) == (201, True)
+
+
+async def test_a_snapshot_that_waits_for_uploads_says_how_far_it_reaches(bench):
+    node = Controller(bench)
+    node.stored_up_to = -1
+    await node.run(1)
+    assert (await node.kept(), round(((await node.newest())[0].copied_ms - node.began_ms) / 1000)) == ([0], 20)
+
+
 @pytest.mark.parametrize("is_final", [False, True])
 async def test_the_snapshot_of_a_whole_clusters_stop_is_replaced_at_the_next_start(bench, is_final):
     node = Controller(bench)

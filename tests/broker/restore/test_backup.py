@@ -1,5 +1,6 @@
 """``walrusmq backup`` copies a store, and a cluster comes back from the copy alone."""
 
+import asyncio
 import os
 import shutil
 
@@ -16,6 +17,7 @@ from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.restore.backup import NoBackup, back_up
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings.store_settings import RestoreUrl
+from walrusmq.cli import main
 
 pytestmark = pytest.mark.medium
 
@@ -83,6 +85,19 @@ async def test_only_what_is_new_is_copied_and_each_kept_snapshot_stays_whole(tmp
         await next_snapshot(old)
         assert (await run(tmp_path, keep=2)).deleted_objects == 2
     assert (len(snapshots(tmp_path)), [path.exists() for path in objects]) == (2, [False, False])
+
+
+async def test_a_deletion_can_still_be_undone_in_a_cluster_from_a_backup(tmp_path):
+    async with old_node(tmp_path) as old:
+        await seal(old)
+        assert await asyncio.to_thread(main, ["topics", "delete", "t", "--yes", "-b", old.bootstrap_servers]) == 0
+        await next_snapshot(old)
+    assert not (await run(tmp_path)).faults
+
+    shutil.rmtree(tmp_path / "bucket")
+    async with restored(tmp_path) as new:
+        assert await asyncio.to_thread(main, ["topics", "restore", "t", "--yes", "-b", new.bootstrap_servers]) == 0
+        assert await values(new) == [b"a", b"b", b"c"]
 
 
 async def test_a_second_run_writes_nothing(tmp_path):
