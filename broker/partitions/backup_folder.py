@@ -9,11 +9,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from walrusmq.broker.data_folder import IDENTITY_NAME, NodeIdentity, read_identity
+from walrusmq.broker.data_folder import IDENTITY_NAME, DataFolderError, NodeIdentity, read_identity
+from walrusmq.broker.metadata.commands import NewerFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.partitions.inspection import logs_behind_journal
 from walrusmq.consensus.entry import KIND_COMMAND
-from walrusmq.consensus.errors import MetadataDamaged
+from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.log_file import LOG_SUFFIX
 from walrusmq.consensus.snapshot import SNAPSHOT_SUFFIX
@@ -33,7 +35,14 @@ def is_data_folder(folder: Path) -> bool:
 
 
 def find_losses(folder: Path) -> list[str]:
-    """Describe what the folder lacks. Raises OSError, and the errors of unreadable metadata."""
+    """Describe what the folder lacks, or why that can't be told."""
+    try:
+        return _compare(folder)
+    except (OSError, DataFolderError, MetadataDamaged, NewerFormat, NewerFeatureLevel, UnreadableSnapshot) as error:
+        return [f"its metadata can't be read: {error}"]
+
+
+def _compare(folder: Path) -> list[str]:
     files = OsFiles()
     identity = read_identity(files, folder / IDENTITY_NAME)
     if identity is None:

@@ -6,9 +6,6 @@ from pathlib import Path
 
 import click
 
-from walrusmq.broker.data_folder import DataFolderError
-from walrusmq.broker.metadata.commands import NewerFeatureLevel
-from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.partitions.backup_folder import find_losses, is_data_folder
 from walrusmq.broker.partitions.inspection import Batch, Corruption, Inspection, logs_behind_journal, logs_in
 from walrusmq.cli import FAILED
@@ -17,7 +14,6 @@ from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import Failed, command, json_option
 from walrusmq.cli.parsing.paths import ExpandedPath
 from walrusmq.client.records import Record
-from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.compression import Codec
@@ -92,11 +88,7 @@ def _show_losses(path: Path, as_json: bool) -> bool:
     if not is_data_folder(path):
         return True
 
-    try:
-        losses = find_losses(path)
-    except (OSError, DataFolderError, MetadataDamaged, NewerFormat, NewerFeatureLevel, UnreadableSnapshot) as error:
-        losses = [f"its metadata can't be read: {error}"]
-
+    losses = find_losses(path)
     for loss in losses:
         text = f"{click.style('INCOMPLETE', fg='red', bold=True)} {printable(f'{path}: {loss}')}"
         _show(as_json, {"type": "loss", "path": str(path), "what": loss}, text)
