@@ -32,6 +32,7 @@ ARGUMENTS = {
     "topics alter": "t --partitions 2",
     "topics purge": "t --yes",
     "topics delete": "other --yes",
+    "topics erase": "other --yes",
     "groups describe": "g",
     "groups reset": "g --to earliest --topic t",
     "groups delete": "g --yes",
