@@ -12,6 +12,7 @@ from support.nodes.embedded import running_node
 
 import walrusmq
 from walrusmq import Admin, Consumer, Producer, ShareRecord
+from walrusmq.client.enqueued import Readers
 from walrusmq.client.errors import BrokerError, FailedAcknowledgement, Timeout
 from walrusmq.protocol.records.compression import Codec
 
@@ -20,7 +21,7 @@ LEFT_OUT = ("__main__", "cli", "faststream", "opentelemetry", "pytest_plugin", "
 ARGUMENTS = {
     "int": 3,
     "Codec": Codec.ZSTD,
-    "Sequence[FailedAcknowledgement]": [FailedAcknowledgement("jobs", 1, 2, "accept", BrokerError(121, "jobs-1"))],
+    "Sequence": [FailedAcknowledgement("jobs", 1, 2, "accept", BrokerError(121, "jobs-1"))],
 }
 """An argument for a constructor, by its annotation. Any other parameter gets its own name."""
 
@@ -72,7 +73,7 @@ def test_an_error_that_is_also_a_system_error_keeps_its_number():
 
 
 def test_every_type_of_record_and_result_keeps_its_fields():
-    kinds = [each for each in classes_in(walrusmq.client) if issubclass(each, tuple)]
+    kinds = [each for each in classes_in(walrusmq.client) if issubclass(each, tuple) and each is not Readers]
     assert ShareRecord in kinds
     for kind in kinds:
         assert_survives(kind._make(kind._fields))

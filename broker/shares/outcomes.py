@@ -61,7 +61,7 @@ class Outcomes:
             tally.failed_ms = now_ms
 
     def report(self, now_ms: int) -> Iterator[QueueOutcomes]:
-        """The tallies that still say something."""
+        """The tallies that still say something. The others are forgotten."""
         for group_id, topic in list(self._tallies):
             if (group_id, topic) not in self._tallies:  # the caller may pause in between
                 continue
@@ -75,3 +75,5 @@ class Outcomes:
                     accepted_age_ms=NEVER if tally.accepted_ms is None else max(0, now_ms - tally.accepted_ms),
                     failures=tally.failures if now_ms - tally.failed_ms < FORGET_MS else 0,
                 )
+            else:
+                del self._tallies[group_id, topic]
