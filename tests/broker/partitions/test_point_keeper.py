@@ -210,6 +210,12 @@ async def test_routine_purges_dont_pile_up(tmp_path):
         (partition,) = node.image.topics_by_name["t"].partitions
         assert len(partition.points) == len(partition.sealed) == MAX_POINTS
 
+        found = await undo.find_points(admin, "t")
+        (limit,) = undo.limit_lines(found, undo.choose(found, "t", 1), "t")
+        assert limit.startswith(f"t-0 can only be restored from offset {2 * MAX_POINTS} on.")
+        later = undo.choose(found, "t", partition.points[1].last_ms)
+        assert not list(undo.limit_lines(found, later, "t"))
+
 
 async def test_retention_goes_on_behind_a_point_and_doesnt_count_it(tmp_path):
     async with running_node(tmp_path, **stored(MemoryBucket())) as node, Admin(node.bootstrap_servers) as admin:

@@ -113,6 +113,22 @@ $ topics restore --at 1h
 ! walrusmq topics restore: --at and --as need a TOPIC (see `walrusmq topics restore --help`)
 = exit 2
 
+## The plan of a restore by time says where it has to begin, if older points are gone
+>>> patch.setattr("walrusmq.broker.metadata.restore_points.MAX_POINTS", 1)
+>>> start(**stored); topic("orders"); send("orders", "ab")
+$ topics purge orders -y
+| purged 2 records from orders
+! To undo this until 2026-02-07 12:00:00 +0000, run `walrusmq topics restore orders -b 127.0.0.1:19091`.
+>>> send("orders", "cd")
+$ topics purge orders -y
+| purged 2 records from orders
+! To undo this until 2026-02-07 12:00:00 +0000, run `walrusmq topics restore orders -b 127.0.0.1:19091`.
+$ topics restore orders --at 2h -y
+! orders-0 gets offsets 2 to 3 back.
+! Newer records stay. Groups keep their offsets: one that has skipped these records needs a reset.
+! orders-0 can only be restored from offset 2 on. What was deleted before that has no restore point.
+| restored orders
+
 ## A lowered retention must be raised first
 >>> start(**stored); topic("orders"); send("orders", "abc")
 >>> admin.alter_configs("orders", {"retention.ms": "1000"}); sleep(10)

@@ -532,6 +532,9 @@ async def restore(
         await undo.restore(admin, topic, target, validate_only=True)
         for line in undo.plan_lines(topic, target):
             tell(line, err=True)
+        if at_ms is not None:
+            for line in undo.limit_lines(found, topic, target):
+                tell(line, err=True)
         if not yes:
             confirm("Restore?")
 

@@ -185,6 +185,19 @@ def plan_lines(topic: RestorableTopic, name: str) -> Iterator[str]:
         yield "Newer records stay. Groups keep their offsets: one that has skipped these records needs a reset."
 
 
+def limit_lines(found: UndoResponse, chosen: RestorableTopic, name: str) -> Iterator[str]:
+    """For a restore by time: the partitions whose oldest point returns, though records were deleted before it."""
+    oldest = _spans(next(topic for topic in found.topics if topic.topic_id == chosen.topic_id))
+    limits = [(index, first) for index, (first, _) in _spans(chosen).items() if 0 < first == oldest[index][0]]
+    for index, first in limits[:MAX_SHOWN_PARTITIONS]:
+        yield (
+            f"{name}-{index} can only be restored from offset {first} on. "
+            "What was deleted before that has no restore point."
+        )
+    if others := len(limits[MAX_SHOWN_PARTITIONS:]):
+        yield f"There is such a limit in {counted(others, 'more partition')}."
+
+
 async def restore(admin: Admin, topic: RestorableTopic, name: str, *, validate_only: bool) -> None:
     """Raises Failed."""
     await _ask(admin, UndoRequest(action=RESTORE, name=name, restored=topic, validate_only=validate_only))
