@@ -43,7 +43,7 @@ def provide_node_metrics(
     """Register the metrics of a node's components."""
     metrics.provide(catalogue.BUFFERED_BYTES, lambda: listener.memory.used_bytes + store.appends.waiting_bytes)
     metrics.provide(catalogue.CONNECTIONS, lambda: len(listener.connections))
-    metrics.provide(catalogue.TOPICS, lambda: len(image.topics))
+    metrics.provide(catalogue.TOPICS, lambda: len(image.topics) - sum(map(len, image.hidden_topics.values())))
     metrics.provide(catalogue.PARTITIONS, lambda: image.partition_count)
 
     metrics.provide(catalogue.FSYNCS, lambda: store.counters.syncs)

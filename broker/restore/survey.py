@@ -358,13 +358,17 @@ class Survey:
                 )
 
     def counts(self) -> dict[str, int]:
-        """How many topics, segments, users and so on the restore recovers."""
+        """How many topics, segments, users and so on the restore recovers.
+
+        Of deleted topics, only the segments and their bytes count.
+        """
         image = self._image
         topics = self._topics()
+        live = [topic for topic in topics if not topic.is_hidden]
         segments = [segment for topic in topics for partition in topic.partitions for segment in partition.sealed]
         return {
-            "topics": len(topics),
-            "partitions": sum(len(topic.partitions) for topic in topics),
+            "topics": len(live),
+            "partitions": sum(len(topic.partitions) for topic in live),
             "segments": len(segments),
             "bytes": sum(segment.size_bytes for segment in segments),
             "groups": sum(len(groups.offsets) for groups in self.groups),
@@ -374,7 +378,9 @@ class Survey:
         }
 
     def summary(self, now_ms: int) -> str:
-        counts = (f"{what} {count:,}" for what, count in self.counts().items())
+        counts = [f"{what} {count:,}" for what, count in self.counts().items()]
+        if deleted := sum(topic.is_hidden for topic in self._topics()):
+            counts.append(f"deleted topics {deleted:,}")
         return f"its snapshot of {dated(self.source.name.taken_ms, now_ms)}: {', '.join(counts)}"
 
     def recency_lines(self, now_ms: int) -> list[str]:

@@ -1,6 +1,7 @@
 """Restore points on running nodes: what they hide and keep, who may use them, and when they end."""
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -86,6 +87,7 @@ async def test_no_client_reaches_a_deleted_topic_by_its_id_or_its_hidden_name(tm
         page = await reader.read()
         writer.close()
         assert b"walrus_partitions" in page
+        assert re.findall(rb"\nwalrus_topics (.*)", page) == [b"0.0"]
         assert hidden.encode() not in page
 
 

@@ -15,6 +15,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset, offset_record
 from walrusmq.broker.groups.share.share_records import state_record
 from walrusmq.broker.groups.share.share_state import ShareState
+from walrusmq.broker.metadata.commands import HideTopic
 from walrusmq.broker.metadata.floors import EPOCH_MS, ORIGIN_MS
 from walrusmq.broker.metadata.store_claim import segment_key, tail_key
 from walrusmq.broker.metadata.tails import Tail
@@ -316,6 +317,18 @@ def check_outcomes(partition, history):
             assert records <= hidden
         elif set(transaction).issubset(restored):
             assert not records & hidden
+
+
+async def test_a_deleted_topic_is_counted_apart_from_the_live_ones(bench):
+    old = Old(bench)
+    old.seal("PP")
+    survey = await old.survey()
+    bench.create("live", 1, partitions=2)
+    bench.apply(HideTopic(topic_id=topic_id(1), deleted_ms=TAKEN_MS))
+
+    summary = survey.summary(TAKEN_MS)
+    assert "topics 1, partitions 2, segments 1" in summary
+    assert summary.endswith(", deleted topics 1")
 
 
 async def test_a_later_segments_metadata_is_derived_from_its_batches(bench):
