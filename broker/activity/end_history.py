@@ -60,8 +60,9 @@ class EndHistory:
     def _sample(self) -> Steps[None]:
         now_s = self._node.clock.monotonic()
         for partition in self._node.led:
-            samples = self._samples.setdefault((partition.topic_id, partition.index), [])
-            add_sample(samples, now_s, partition.high_watermark)
+            if not partition.is_hidden:
+                samples = self._samples.setdefault((partition.topic_id, partition.index), [])
+                add_sample(samples, now_s, partition.high_watermark)
             yield
 
         for key in list(self._samples):

@@ -113,7 +113,12 @@ class LocalRetention:
 
     async def schedule_all(self) -> None:
         async for partition in self._parts.slicer.each(self._led):
-            self._schedule_check((partition.topic_id, partition.index))
+            if not (partition.is_hidden and self._is_only_in_store(partition)):
+                self._schedule_check((partition.topic_id, partition.index))
+
+    def _is_only_in_store(self, partition: Partition) -> bool:
+        topic = self._image.topics.get(partition.topic_id)
+        return topic is None or not any(tally.holders for tally in topic.partitions[partition.index].summary.tallies)
 
     async def _check(self, key: PartitionKey) -> None:
         partition = self._led.by_id.get(key[0], {}).get(key[1])

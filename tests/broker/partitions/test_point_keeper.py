@@ -14,10 +14,12 @@ from support.waiting import until
 from support.wire.producing import put
 from support.wire.reading import only_partition
 
+from walrusmq.broker.activity import end_history
 from walrusmq.broker.metadata.commands import DeleteTopic, MoveLogStart
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.restore_points import MAX_POINTS
 from walrusmq.broker.node import Node
+from walrusmq.broker.object_store.local_retention import LocalRetention
 from walrusmq.broker.partitions import point_keeper
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.topics import undo
@@ -124,6 +126,25 @@ async def test_what_is_erased_leaves_the_read_cache_and_other_records_stay_in_it
         await asyncio.sleep(1)
         assert not has(cached(), b"secret")
         assert has(cached(), b"public")
+
+
+async def test_a_deleted_topic_that_has_left_the_disk_is_neither_sampled_nor_checked(tmp_path, monkeypatch):
+    work = []
+    async with running_node(tmp_path, **stored(MemoryBucket())) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("t", partitions=1)
+        await send_values(node.bootstrap_servers, "t", b"secret")
+        await admin.delete_topic("t")
+        await until(lambda: not has(on_disk(node), b"secret"))
+
+        candidates = LocalRetention._candidates
+        monkeypatch.setattr(LocalRetention, "_candidates", lambda *given: work.append("check") or candidates(*given))
+        monkeypatch.setattr(end_history, "add_sample", lambda *_: work.append("sample"))
+        await asyncio.sleep(35)
+        assert not work
+
+        await restore(admin)
+        await asyncio.sleep(6)
+        assert "sample" in work
 
 
 async def test_a_compacted_topic_returns_from_the_store_after_a_restart_and_is_compacted_again(tmp_path):
