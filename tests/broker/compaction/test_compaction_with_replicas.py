@@ -41,6 +41,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS, PartitionFolder
+from walrusmq.segments.restarts.log_ends import read_log_ends
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.medium
@@ -327,6 +328,8 @@ async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied
     back_up = partial(shutil.copytree, copy_function=copy_if_there)
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         await write_three_segments(nodes)
+        # For a second, a node's note may still call a segment open that the compaction is about to remove.
+        await until(lambda: not any(read_log_ends(node.files, node.store.folder) for node in nodes))
         for node in nodes:
             ignored = shutil.ignore_patterns("topics", "lock", "segments.*")
             back_up(node.settings.data_dir, tmp_path / f"backup-{node.node_id}", ignore=ignored)
