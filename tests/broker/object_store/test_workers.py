@@ -42,6 +42,7 @@ class Node:
     """Node 1, its partition t-0, and all that the workers call. A step raises the errors in its list of `failures`."""
 
     node_id, topic_id, index, is_gone, log_start_offset = 1, ONE, 0, False, -1
+    is_hidden = False
 
     def __init__(self, bench, **settings):
         self.bench = bench.build(**settings)
