@@ -11,8 +11,10 @@ from support.processes.pages import ROOT
 from walrusmq.broker.groups import live_reset, rebalances
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.handlers.records.produce_fast_path import longest_wait_s
+from walrusmq.broker.metadata.restore_points import RecordsPoint, with_point
 from walrusmq.broker.object_store.bucket import StoreError, Throttled, open_bucket
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
+from walrusmq.broker.shares.outcomes import Outcomes
 from walrusmq.findings.applications import Lag, Remark, _as_remark_if_routine, behind
 from walrusmq.findings.mirrors import about_mirrors
 from walrusmq.protocol.messages.describe_groups import Rebalance
@@ -28,7 +30,7 @@ HOUR_S = 3_600
 DAY_S = 86_400
 NODE_FOLDERS = ("broker", "consensus", "metrics", "segments", "walrusmq/findings", "walrusmq/runtime")
 DURATION = re.compile(r"^([A-Z_]+(?<!_PER)_(M?S)) = ([\d_. *]+)$", re.MULTILINE)
-NO_TIMERS = {"DAY_S", "MAX_DURATION_MS", "MOST_INTERVAL_MS", "ORIGIN_MS"}
+NO_TIMERS = {"DAY_S", "MAX_DURATION_MS", "MAX_TIMESTAMP_MS", "MOST_INTERVAL_MS", "ORIGIN_MS"}
 DEFAULTS = {"DEFAULT_EXPIRATION_MS", "SNAPSHOT_MS"}
 """The page lists these as settings."""
 
@@ -132,3 +134,16 @@ def test_a_mirror_counts_as_unfed_after_ten_minutes(minutes, said):
     (finding,) = about_mirrors({"orders": Mirror("kafka:9092", 0, 0)}, minutes * 60_000)
 
     assert said in str(finding)
+
+
+def test_a_queues_failures_stop_counting_after_five_minutes():
+    outcomes = Outcomes()
+    outcomes.opened("workers", "jobs", 0)
+    outcomes.add("workers", "jobs", 0, accepted=0, failed=3)
+    assert [next(outcomes.report(age_s * 1000)).failures for age_s in (5 * MINUTE_S - 1, 5 * MINUTE_S)] == [3, 0]
+
+
+@pytest.mark.parametrize(("later_s", "points"), [(DAY_S - 1, 1), (DAY_S, 2)])
+def test_what_a_lowered_retention_deletes_within_a_day_shares_a_restore_point(later_s, points):
+    first, later = RecordsPoint(0, 5, 0, 0, cause=7), RecordsPoint(5, 9, later_s * 1000, later_s * 1000, cause=7)
+    assert len(with_point([first], later)) == points
