@@ -19,5 +19,7 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
   A node builds its ``own_profile`` with its ``own_protections``, and reports its ``differences`` from the others.
   Values for single nodes are ``contenders``, from which each node works out the same ``values_in_effect``.
   ``value_changes`` says how those change, and what a removal would do to them.
+- ``restore_points`` are what a deletion keeps, and ``restore_appliers`` makes, undoes and ends them.
+- ``dead_letter_topics`` has the rules for the topics that queues create.
 - ``pending_balance`` is what the balancer still has to do.
 """

@@ -12,6 +12,7 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
   ``move_waits`` lets a request wait for the change.
 - Sealed segments: ``retention`` deletes them. ``remote_reads`` and ``pending_reads`` fetch them from other nodes, where
   ``peer_requests`` answers. ``holder_requests`` picks the node, and ``fetched_chunks`` limits the memory.
+- ``point_keeper`` decides whether a deletion leaves a restore point, and when that ends.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 
 Replication and repair are in `walrusmq.broker.replication` and `walrusmq.broker.repair`, which build on this package.

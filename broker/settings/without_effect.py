@@ -267,7 +267,7 @@ TOPIC_CONFIGS_WITHOUT_EFFECT: dict[str, TopicConfig] = {
         HOLDS_DEAD_LETTERS,
         Boolean(),
         None,
-        "Whether the records are reported as waiting dead letters until `walrusmq redrive` has sent them back. "
+        "Whether the records are reported as waiting dead letters until `redrive` has sent them back. "
         f"If it isn't set, {TAKES_DEAD_LETTERS} decides.",
         "false",
     ),

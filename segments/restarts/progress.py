@@ -62,7 +62,16 @@ class Progress:
 
     def begin(self) -> None:
         """Start counting for a new stamp. Raises OSError."""
+        self._remove_marks()
         self._write(self._of_stamp(), sync=True)
+
+    def _remove_marks(self) -> None:
+        """A new stamp may equal an earlier one, where inodes are reused. Its mark would look like later writes."""
+        files = self._files
+        if files.exists(self._marks) and (names := files.listdir(self._marks)):
+            for name in names:
+                files.unlink(f"{self._marks}/{name}")
+            files.sync_folder(self._marks)
 
     def advance(self) -> None:
         """Count a write to the logs. It runs on the commit thread."""

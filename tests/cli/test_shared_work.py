@@ -245,7 +245,8 @@ def test_redrive_shares_its_lookups_and_reads_among_partitions(walrus, traffic, 
         asyncio.run(ask(walrus, request))
 
     traffic.clear()
-    assert main(["redrive", "dlq.jobs", "-b", walrus.bootstrap_servers]) == 0
+    without_headers = ["--yes"] if are_deleted else []
+    assert main(["redrive", "dlq.jobs", *without_headers, "-b", walrus.bootstrap_servers]) == 0
 
     assert traffic["ListOffsetsRequest"] < partitions
     assert traffic["MetadataRequest"] < partitions

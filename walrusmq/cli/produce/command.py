@@ -219,7 +219,7 @@ async def produce(
         refuse_unused(for_csv, is_csv=syntax.format == "csv", has_schema=schema is not None)
         _check_dump_options(syntax, repartition=repartition, has_schema=schema is not None)
         if syntax.as_json:
-            syntax = syntax._replace(corrections=Corrections(bootstrap))
+            syntax = syntax._replace(correct=Corrections(bootstrap).applied)
         if has_input:
             loads.append(Load(file, syntax, name=str(file.name) if file and len(inputs) > 1 else ""))
 

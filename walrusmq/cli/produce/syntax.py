@@ -1,6 +1,6 @@
 """The options for parsing the input of ``produce``, as one value."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.cli.produce.record_dumps import BadRecord
@@ -9,7 +9,6 @@ from walrusmq.runtime.text.saved_text import undecodable
 if TYPE_CHECKING:
     from datetime import tzinfo
 
-    from walrusmq.cli.produce.corrections import Corrections
     from walrusmq.cli.produce.record_steps import Step
     from walrusmq.schemas.schema import FieldForm
 
@@ -46,12 +45,12 @@ class Syntax(NamedTuple):
     clock_change: str | None = None
     columns: tuple[str, ...] = ()
     renamed: tuple[tuple[str, str], ...] = ()
-    corrections: Corrections | None = None
-    """Set for a dump."""
+    correct: Callable[[str, Step], Awaitable[Step]] | None = None
+    """Set for a dump: see ``corrections``."""
 
     async def corrected(self, unit: str, step: Step) -> Step:
         """The step with a dump's edited fields encoded. Raises BadInput, Failed and ClientError."""
-        return step if self.corrections is None else await self.corrections.applied(unit, step)
+        return step if self.correct is None else await self.correct(unit, step)
 
     def encoded(self, value: bytes) -> bytes:
         """A value's JSON as the schema stores it, if there is one. Raises BadRecord."""
