@@ -15,7 +15,8 @@ from walrusmq.broker.metadata.restore_points import RecordsPoint, with_point
 from walrusmq.broker.object_store.bucket import StoreError, Throttled, open_bucket
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.shares.outcomes import Outcomes
-from walrusmq.findings.applications import Lag, Remark, _as_remark_if_routine, behind
+from walrusmq.findings.applications import Remark, _as_remark_if_routine, behind
+from walrusmq.findings.lags import Lag
 from walrusmq.findings.mirrors import about_mirrors
 from walrusmq.protocol.messages.describe_groups import Rebalance
 from walrusmq.protocol.mirrors import Mirror

@@ -16,7 +16,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import inherited_text, stored_type
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.client.offsets.lag import total_lag
-from walrusmq.findings.applications import Lag
+from walrusmq.findings.lags import Lag
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.protocol.messages.internal.describe_activity import GroupActivity

@@ -17,8 +17,8 @@ from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
-from walrusmq.findings.applications import Lag, behind
-from walrusmq.findings.queues import Work
+from walrusmq.findings.applications import behind
+from walrusmq.findings.lags import Lag, Work
 from walrusmq.protocol.messages.internal.describe_activity import (
     GroupActivity,
     GroupOffsets,

@@ -11,8 +11,9 @@ from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.lifecycle import ROUTINE
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
+from walrusmq.findings.applications import OpenTransaction, about_applications, long_transactions
 from walrusmq.findings.finding import Finding, from_wire, warning
+from walrusmq.findings.lags import Lag
 from walrusmq.findings.mirrors import about_mirrors
 from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
 from walrusmq.findings.queues import is_broken, waiting_letters

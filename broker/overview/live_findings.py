@@ -12,8 +12,8 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.overview.health import Health
 from walrusmq.broker.placement.survey import Survey
 from walrusmq.broker.security.gateway_tokens import Client
-from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem, worst_first
+from walrusmq.findings.lags import Lag
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
 from walrusmq.runtime.work.tasks import end_task, start_task
 

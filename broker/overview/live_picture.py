@@ -38,8 +38,8 @@ from walrusmq.broker.overview.page_commands import address_options, cluster_comm
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.client.offsets.lag import is_dropped
-from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Remark, Verdict, problem
+from walrusmq.findings.lags import Lag
 from walrusmq.findings.placement import shares, still_to_move
 from walrusmq.findings.wording import printable, roughly
 from walrusmq.protocol.messages.internal.describe_activity import (

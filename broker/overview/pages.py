@@ -29,8 +29,8 @@ from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin.admin import Admin
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
-from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import to_wire
+from walrusmq.findings.lags import Lag
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError

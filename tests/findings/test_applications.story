@@ -2,6 +2,7 @@
 >>> from walrusmq.findings.applications import *
 >>> from walrusmq.findings import nodes, stuck_groups as stuck
 >>> from walrusmq.findings.finding import *
+>>> from walrusmq.findings.lags import COMMIT_PAUSE_S
 >>> from walrusmq.findings.trends import Outlook, Trend
 >>> from walrusmq.protocol.messages.clients import *
 >>> def lines(findings):

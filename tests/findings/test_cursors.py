@@ -2,7 +2,8 @@
 
 import pytest
 
-from walrusmq.findings.applications import Lag, behind
+from walrusmq.findings.applications import behind
+from walrusmq.findings.lags import Lag
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 
 

@@ -12,7 +12,8 @@ from support.waiting import PATIENCE_S
 
 from walrusmq import Admin, Consumer, Producer
 from walrusmq.cli import main
-from walrusmq.findings.applications import Lag, behind
+from walrusmq.findings.applications import behind
+from walrusmq.findings.lags import Lag
 from walrusmq.findings.trends import Trend
 from walrusmq.protocol.messages.clients import FullySpreadTopic
 

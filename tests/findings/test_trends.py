@@ -17,8 +17,9 @@ from walrusmq.broker.groups.read_meter import ReadMeter
 from walrusmq.broker.monitoring import unmoved_offsets
 from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_outlook
 from walrusmq.client import ConnectError
-from walrusmq.findings.applications import Lag, behind
+from walrusmq.findings.applications import behind
 from walrusmq.findings.arrivals import SPANS_S, Arrivals
+from walrusmq.findings.lags import Lag
 from walrusmq.findings.stuck_groups import Backlog, Suspect
 from walrusmq.findings.trends import Outlook, Trend, find_trend
 from walrusmq.protocol.messages.clients import UnmovedOffsets

@@ -8,6 +8,7 @@ A rule turns evidence into a `Finding`. Add it to the module that has its eviden
 - ``applications``: producers, groups and transactions. ``stuck_groups`` decides when a group is stuck,
   and ``trends`` where its lag is heading. Both go by ``arrivals``.
 - ``queues``: share groups that finish no jobs, and dead letters that wait.
+- ``lags``: the evidence about groups that ``applications`` and ``queues`` share.
 - ``load``: nodes that can't keep up, and the clients that cause it.
 - What only a node can compute goes into ``broker/monitoring/own_findings.py``, and needs no new field in a message.
 

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, Remark, warning
+from walrusmq.findings.lags import CURSOR_COMMANDS, Lag
 from walrusmq.findings.load import overloaded_nodes
-from walrusmq.findings.queues import Work, broken_queues, is_broken
-from walrusmq.findings.trends import Heading, Trend, read_rates
+from walrusmq.findings.queues import broken_queues, is_broken
+from walrusmq.findings.trends import Heading, read_rates
 from walrusmq.findings.wording import command, duration_text, roughly
 from walrusmq.protocol.messages.clients import ClientReport, FullySpreadTopic
-from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.runtime.text.plurals import counted, some_of
 
 if TYPE_CHECKING:
@@ -25,54 +25,7 @@ LONG_OPEN_MS = BEHIND_S * 1000
 """A transaction that is open for this long makes its readers count as behind."""
 ROUTINE_PAUSE_S = 26 * 3600
 """A nightly job has no members for a day, and may start late."""
-COMMIT_PAUSE_S = 15 * 60
-"""A job without members that has committed this recently may be running. Flink commits only at its checkpoints."""
 LIST_GROUPS = "`walrusmq groups list` shows how far each is behind"
-CURSOR_COMMANDS = {GET_CURSOR: "get", REDRIVE_CURSOR: "redrive"}
-"""The groups that hold a command's position. Deleting one makes the command repeat its records in all topics."""
-
-
-class Lag(NamedTuple):
-    """A group's lag in one topic."""
-
-    group: str
-    topic: str
-    members: int
-    records: int
-    """The lag in the partitions where it is known."""
-    seconds: float | None = None
-    """The age of the oldest unread record, or None if that is unknown."""
-    is_blocked: bool = False
-    """Whether the next record of a partition is only on nodes that are down."""
-    is_dropped: bool = False
-    """Whether the group has members, and none of them subscribes to the topic."""
-    is_abandoned: bool = False
-    """Whether the group has had no member, and no commit in this topic, for a week. Its lag then alarms nobody."""
-    is_changelog: bool = False
-    """Whether the topic is compacted, and the group commits only in others. Quix Streams and Faust keep state so."""
-    standalone_commit_age_s: float | None = None
-    """If the group has no members, and a consumer outside it has made the last commit: how long ago that was."""
-    unknown_partitions: int = 0
-    """How many partitions have records, but no committed offset, or have no leader."""
-    uncommitted: tuple[int, ...] = ()
-    """The partitions with records but no committed offset, if the group has one in another partition of the topic."""
-    trend: Trend | None = None
-    waiting: tuple[int, ...] = ()
-    """The partitions that rest while their consumer works on others."""
-    work: Work | None = None
-    """Only a share group has this. Its ``records`` are its unfinished jobs."""
-
-    @property
-    def is_standalone(self) -> bool:
-        """Whether a consumer has lately committed without joining the group."""
-        return self.standalone_commit_age_s is not None and self.standalone_commit_age_s <= COMMIT_PAUSE_S
-
-    @property
-    def is_slow(self) -> bool:
-        """Whether its consumers are behind although they run. A pause between standalone commits doesn't count."""
-        seconds_at_commit = (self.seconds or 0) - (self.standalone_commit_age_s or 0)
-        is_job = self.is_standalone and self.group not in CURSOR_COMMANDS
-        return (bool(self.members) or is_job) and seconds_at_commit >= BEHIND_S
 
 
 class OpenTransaction(NamedTuple):

@@ -1,46 +1,15 @@
 """Findings about queues that finish no jobs, and about waiting dead letters. ``applications`` has those that lag."""
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Self
+from collections.abc import Iterable, Mapping
 
 from walrusmq.findings.finding import Finding, warning
+from walrusmq.findings.lags import Lag
 from walrusmq.findings.wording import command, roughly
 from walrusmq.protocol.messages.clients import UNMOVED_MS
-from walrusmq.protocol.messages.internal.describe_activity import NEVER, QueueOutcomes
 from walrusmq.runtime.text.plurals import counted
 
-if TYPE_CHECKING:
-    from walrusmq.findings.applications import Lag
-
-MIN_FAILURES = 10
-"""One bad job fails five times by default, and says nothing about the workers."""
 MAX_NAMED = 10
 """How many broken queues, and how many dead-letter topics, are named. The rest are counted."""
-
-
-class Work(NamedTuple):
-    """What a share group's workers have achieved in a topic lately, on all nodes."""
-
-    is_finishing: bool = False
-    """Whether they have accepted a job in the last minute."""
-    is_fruitless: bool = False
-    """Whether they haven't, although they have been fetching for that long."""
-    failures: int = 0
-    """The failed deliveries since the last accepted one."""
-
-    @classmethod
-    def of(cls, reported: Sequence[QueueOutcomes]) -> Self:
-        """Sum up what the nodes report."""
-        if any(node.accepted_age_ms != NEVER and node.accepted_age_ms < UNMOVED_MS for node in reported):
-            return cls(is_finishing=True)
-
-        is_fruitless = any(node.watched_ms >= UNMOVED_MS for node in reported)
-        return cls(is_fruitless=is_fruitless, failures=sum(node.failures for node in reported))
-
-    @property
-    def is_failing(self) -> bool:
-        """Whether every job fails."""
-        return self.is_fruitless and self.failures >= MIN_FAILURES
 
 
 def is_broken(lag: Lag) -> bool:

@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.overview import segment_map
 from walrusmq.broker.overview.segment_map import SegmentMap
 from walrusmq.broker.settings.topic_configs import log_config
-from walrusmq.findings.applications import Lag
+from walrusmq.findings.lags import Lag
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.runtime.timing.time_slicer import run_to_end
