@@ -80,9 +80,11 @@ class Folder(NamedTuple):
         return self.newest.cluster_id != other.newest.cluster_id and self.restored_ms >= other.newest.taken_ms
 
     def outlives(self, other: Folder) -> bool:
-        """Whether ``other`` began as a copy or a restore of this cluster, which has stored snapshots after its last."""
-        parents = [other.former_folder, *(origin.folder for origin in other.origins)]
-        return self.newest.folder in parents and self.newest.taken_ms > other.newest.taken_ms
+        """Whether ``other`` began on a copy of this cluster's disks, and this one has stored snapshots after its last.
+
+        A restore doesn't count: it may be the real successor of a cluster whose node came back for a moment.
+        """
+        return self.newest.folder == other.former_folder and self.newest.taken_ms > other.newest.taken_ms
 
     def offered_at(self, root: str) -> str:
         descent = "the first of its line"

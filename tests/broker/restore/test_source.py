@@ -76,14 +76,22 @@ async def test_a_practice_that_outlives_its_original_is_not_taken_for_it(tmp_pat
         assert old.image.store.folder in new.me.restored_from
 
 
-@pytest.mark.parametrize("kind", ["restore", "copy"])
-async def test_a_trial_that_its_original_outlives_does_not_block_a_restore(tmp_path, caplog, kind):
+async def test_a_restored_cluster_is_not_left_out_because_its_lost_original_ran_once_more(tmp_path):
     async with old_node(tmp_path) as old:
         await next_snapshot(old)
-        if kind == "copy":
-            shutil.copytree(tmp_path / "old", tmp_path / "trial", ignore=shutil.ignore_patterns("*.new"))
-        setting = "remote_storage_url" if kind == "copy" else "restore"
-        async with running_node(tmp_path / "trial", **QUICK, **{setting: url_of(tmp_path)}) as trial:
+        async with restored_node(tmp_path, "successor") as successor:
+            await next_snapshot(successor)
+        await next_snapshot(old)
+
+    message = await refusal(tmp_path, "new")
+    assert f"{successor.image.store.folder}/snapshots (until" in message
+
+
+async def test_a_trial_of_a_folder_backup_that_its_original_outlives_does_not_block_a_restore(tmp_path, caplog):
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+        shutil.copytree(tmp_path / "old", tmp_path / "trial", ignore=shutil.ignore_patterns("*.new"))
+        async with running_node(tmp_path / "trial", **QUICK, remote_storage_url=url_of(tmp_path)) as trial:
             await until(lambda: trial.image.store.folder not in ("", old.image.store.folder))
             await next_snapshot(trial)
         await seal(old)
