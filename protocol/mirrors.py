@@ -1,4 +1,4 @@
-"""A *mirror* is a topic that only ``walrusmq copy`` writes to. The copy keeps its state in three of its configs."""
+"""A *mirror* is a topic that only ``walrusmq copy`` writes to. Its configs say so, and how it is doing."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -10,6 +10,8 @@ SOURCE = "walrus.mirror"
 FED_MS = "walrus.mirror.fed.ms"
 LAG = "walrus.mirror.lag"
 CONFIGS = (SOURCE, FED_MS, LAG)
+DROPPED_MS = "walrus.mirror.dropped.ms"
+"""When a mirror first dropped records with acks=0. The node sets it, and it outlasts the promotion."""
 
 
 class Mirror(NamedTuple):

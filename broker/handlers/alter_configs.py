@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Any
 
-from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource
 from walrusmq.broker.handlers.steps.audit import audit, audit_refusal
-from walrusmq.broker.handlers.steps.omitted_configs import check_omissions
+from walrusmq.broker.handlers.steps.omitted_configs import check_mirror_stays, check_omissions
 from walrusmq.broker.metadata.commands import ResourceType, SetConfigs
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each
@@ -91,12 +91,12 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
         elif (denied := _refusal_of_dead_letters(alteration, context)) is not None:
             outcomes[place] = denied
         elif validate_only:
-            outcomes[place] = _fault(node, planner, alteration)
+            outcomes[place] = _fault(context, planner, alteration)
         else:
             requested[place] = alteration
 
     results = await propose_each(
-        partial(_apply, node, planner), list(requested.values()), PROPOSAL_TIMEOUT_MS, context.slicer
+        partial(_apply, context, planner), list(requested.values()), PROPOSAL_TIMEOUT_MS, context.slicer
     )
     await node.proposer.others_have_applied()
 
@@ -139,24 +139,27 @@ def _refusal_of_dead_letters(alteration: Alteration, context: Context) -> KafkaE
     return next(filter(None, (refusal_of_topic(context.access, name) for name in named - {present} if name)), None)
 
 
-def _plan(node: Services, planner: ConfigPlanner, alteration: Alteration) -> SetConfigs:
+def _plan(context: Context, planner: ConfigPlanner, alteration: Alteration) -> SetConfigs:
     command = planner.plan(alteration)
+    if context.client_id != mirrors.COPY_CLIENT_ID:
+        check_mirror_stays(command, context.node)
     if alteration.is_whole:
-        check_omissions(command, node)
+        check_omissions(command, context.node)
     return command
 
 
-def _fault(node: Services, planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
+def _fault(context: Context, planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
     try:
-        _plan(node, planner, alteration)
+        _plan(context, planner, alteration)
     except KafkaError as error:
         return error
     return None
 
 
-async def _apply(node: Services, planner: ConfigPlanner, alteration: Alteration) -> None:
+async def _apply(context: Context, planner: ConfigPlanner, alteration: Alteration) -> None:
     """Wait for earlier changes to the same resource, then apply this alteration. Raises a KafkaError."""
+    node = context.node
     async with node.proposer.config_lock(alteration.resource_type, alteration.resource_name):
-        command = _plan(node, planner, alteration)
+        command = _plan(context, planner, alteration)
         if command.configs:
             await node.proposer.propose(command)

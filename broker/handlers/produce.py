@@ -462,7 +462,8 @@ class PendingProduce:
             add_leader_hints(self.response, self._context)
         for topic, part, count in self.unreported:
             if part.error_code:
-                report_dropped(count, topic, part.error_message or ErrorCode(part.error_code).name, self._context)
+                why = part.error_message or ErrorCode(part.error_code).name
+                report_dropped(count, topic, part.error_code, why, self._context)
         return finish_response(self.response, self._acks, self._context)
 
     def _close_after_error(self, outcome: Unanswered) -> None:

@@ -34,6 +34,7 @@ class Feature(Enum):
 
     RESTORE_POINTS = 12, "restore points"
     """With an object store, deleted topics and records are kept for a while."""
+    DROP_NOTES = 12, "notes of records that a mirror has dropped"
 
     def __init__(self, level: int, label: str) -> None:
         self.level = level

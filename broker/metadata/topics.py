@@ -42,7 +42,7 @@ TRANSACTIONS_TOPIC = "__transaction_state"
 # The schema registry's topic. With the built-in registry off, it is an ordinary topic for an external registry.
 SCHEMAS_TOPIC = "_schemas"
 #: The configs that can be set only once all nodes have a feature.
-NEWER_CONFIGS = dict.fromkeys(mirrors.CONFIGS, Feature.MIRRORS)
+NEWER_CONFIGS = dict.fromkeys(mirrors.CONFIGS, Feature.MIRRORS) | {mirrors.DROPPED_MS: Feature.DROP_NOTES}
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
 DEFAULT_FACTOR = "default.replication.factor"
 OFFSETS_FACTOR = "offsets.topic.replication.factor"

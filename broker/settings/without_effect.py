@@ -275,9 +275,12 @@ TOPIC_CONFIGS_WITHOUT_EFFECT: dict[str, TopicConfig] = {
         mirrors.SOURCE,
         Text("the source's address", ".{0,1000}"),
         None,
-        "The cluster that `walrusmq copy` feeds this topic from. Other producers have to wait. Empty: none.",
+        "The cluster that `walrusmq copy` feeds this topic from. Other producers are refused. Empty: none.",
         "",
     ),
     mirrors.FED_MS: TopicConfig(mirrors.FED_MS, Integer(0, MAX_INT64), None, "When a mirror was last fed.", "0"),
     mirrors.LAG: TopicConfig(mirrors.LAG, Integer(0, MAX_INT64), None, "How many offsets it lacked then.", "0"),
+    mirrors.DROPPED_MS: TopicConfig(
+        mirrors.DROPPED_MS, Integer(0, MAX_INT64), None, "When a mirror first dropped records with acks=0.", "0"
+    ),
 }

@@ -259,7 +259,7 @@ def _deleted(partition: Destination, batch: memoryview, now_ms: int) -> KafkaErr
 
 def _mirrored(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
     """Every client retries this error, and keeps its connection."""
-    error = NotEnoughReplicas(f"{partition} is a mirror, so producers wait until `walrusmq copy --promote` opens it")
+    error = NotEnoughReplicas(f"{partition} is a mirror, and takes no records until `walrusmq copy --promote` opens it")
     partition.refuse(batch, error, now_ms)
     return error
 

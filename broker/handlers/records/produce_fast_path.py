@@ -213,7 +213,7 @@ class ProduceFastPath:
             return None if with_ticket is None else self.try_serve(view, start, end, with_ticket)
         except KafkaError as error:
             if not self._acks:
-                report_dropped(records_in(batch), partition.topic, str(error), self._context)
+                report_dropped(records_in(batch), partition.topic, error.code, str(error), self._context)
             note_refusal(self._refused, self._topic_key, index, batch, error.code)
             return self._build_refusal(partition, error)
 

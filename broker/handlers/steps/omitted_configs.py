@@ -2,6 +2,8 @@
 
 That request replaces all configs of a resource. It is the only one that aiokafka and kafkajs have, and their users
 rarely expect that. Tools that reset a config by leaving it out can state the lower value instead.
+
+No request may end a mirror by removing a config, as tools do that keep topics as a file declares them.
 """
 
 from collections.abc import Iterator, Mapping
@@ -38,8 +40,6 @@ def check_omissions(command: SetConfigs, node: Services) -> None:
         lowered = [*_lowered_in_topic(command, topic, node.settings), *_allowing_uploads(command, topic, node.settings)]
         if lowered and not _has_records(topic, node.store):
             lowered = []
-        if any(config.name == mirrors.SOURCE and config.value is None for config in command.configs):
-            lowered.append(f"{mirrors.SOURCE} from {topic.configs[mirrors.SOURCE]} to nothing")
     elif command.resource_type == ResourceType.BROKER and node.image.topics:
         lowered = list(_lowered_in_node(command, node.image.node_configs.get(command.name, {}), node.settings))
 
@@ -47,6 +47,20 @@ def check_omissions(command: SetConfigs, node: Services) -> None:
         raise InvalidConfig(
             f"AlterConfigs replaces all configs, so this would reset {', '.join(lowered)}. State each of them, with "
             "its present value or with the new one, or use IncrementalAlterConfigs"
+        )
+
+
+def check_mirror_stays(command: SetConfigs, node: Services) -> None:
+    """Raise InvalidConfig if the command removes one of the configs in which a mirror has its state."""
+    if command.resource_type != ResourceType.TOPIC:
+        return
+
+    removed = {config.name for config in command.configs if config.value is None}
+    own = sorted(removed & {*mirrors.CONFIGS, mirrors.DROPPED_MS})
+    if own and mirrors.Mirror.of(node.image.topics_by_name[command.name].configs):
+        raise InvalidConfig(
+            f"{command.name} is a mirror, and keeps {', '.join(own)} until `walrusmq copy --promote` or `--failover` "
+            "opens it"
         )
 
 

@@ -46,7 +46,7 @@ def carried(theirs: Configs) -> dict[str, str]:
     return {
         name: config.value
         for name, config in theirs.items()
-        if config.value is not None and name not in mirrors.CONFIGS
+        if config.value is not None and name not in (*mirrors.CONFIGS, mirrors.DROPPED_MS)
         if not config.is_default or name in INHERITED or name in FOR_OLD_RECORDS
     }
 
