@@ -149,6 +149,9 @@ $ copy t --to 127.0.0.1:19099 -g mail
 ! the end offsets of t differ on the target (t-0: 6 is now 4)
 | copied 0 records of t, and the offsets of 0 groups
 = exit 1
+$ copy t --to 127.0.0.1:19099 -g mail
+! the end offsets of t differ on the target (t-0: 6 is now 4)
+| copied 0 records of t, and the offsets of 1 group
 >>> target.reset_group("mail", {("t", 0): 1})
 $ copy t --to 127.0.0.1:19099 -g mail
 ! group mail has its own offsets on the target, behind those on the source. To replace them, delete the group there
@@ -226,9 +229,22 @@ $ copy t --to 127.0.0.1:19099
 | copied 4 records of t, and the offsets of 0 groups
 >>> alter("ListOffsets", {"partition_index": 0}, offset=2, on=address)
 $ copy t --to 127.0.0.1:19099
-! t-0 on the source has lost the records from offset 2 on. The target may have the only copy of some records. So keep the topic there, and leave it out with --exclude
+! t-0 on the source has lost the records from offset 2 on. The target may have the only copy of some records, which --verify finds out. --exclude leaves the topic out, and --failover promotes it as it is
 | copied 0 records of t, and the offsets of 0 groups
 = exit 1
+$ copy t --to 127.0.0.1:19099 --verify
+| TOPIC  STATE     LAG  OPEN TRANSACTIONS  WRITERS ON THE SOURCE
+| t      diverged  0    -                  -
+|
+| note: the source has all records of t, so you may delete it on the target, and copy it again
+| note: shop at 127.0.0.1 has lately written to t, and is still connected to the source
+| difference: t-0 on the source has lost the records from offset 2 on. The target may have the only copy of some records, which --verify finds out. --exclude leaves the topic out, and --failover promotes it as it is
+| don't switch yet: 1 difference
+= exit 1 after 2 s
+>>> target.delete_topic("t")
+$ copy t --to 127.0.0.1:19099
+! created t with 2 partitions
+| copied 4 records of t, and the offsets of 0 groups
 >>> send("t", "e")
 $ produce t own -p 0 -b 127.0.0.1:19099
 | sent 1 record to t
@@ -247,29 +263,34 @@ $ consume t -p 0 -b 127.0.0.1:19099
 | e
 >>> admin.delete_topic("t"); topic("t", 2)
 $ copy t --to 127.0.0.1:19099
-! t on the target was copied from another cluster, or from an earlier topic of that name. The target may have the only copy of some records. So keep the topic there, and leave it out with --exclude
+! t on the target was copied from another cluster, or from an earlier topic of that name. The target may have the only copy of some records, which --verify finds out. --exclude leaves the topic out
 | copied 0 records of t, and the offsets of 0 groups
 = exit 1
 
 ## Following prints each change once, outlasts an outage, and ends with the promotion
 >>> commit("g", t=[1]); later(1.2, lambda: send("t", "e")); later(2.2, lambda: topic("u")); later(4, lambda: admin.delete_topic("u")); later(6, lambda: commit("g", t=[2]))
 >>> interrupt(60.2)
-$ copy --all --to 127.0.0.1:19099 -f
+% copy --all --to 127.0.0.1:19099 -f
+< y
 ! created t with 2 partitions
-! caught up: copied 4 records of t, and the offsets of 1 group. Ctrl-C copies the rest, promotes all topics, and stops
+! caught up: copied 4 records of t, and the offsets of 1 group. Ctrl-C stops, and --promote opens a topic for producers
 ! created u with 1 partition
-! u was deleted on the source, and stays on the target. --promote opens it for producers
+! u was deleted on the source, and stays on the target. --failover opens it for producers
+! Copy the rest, and promote 1 topic? [y/N]: y
 ! copying the rest. Ctrl-C again stops at once
+! u is a mirror of a topic that the source doesn't have: --failover opens it for producers
+! not all topics were promoted
 | copied 5 records of t, and the offsets of 1 group. Promoted t
-= after 60 s
+= exit 1 after 60 s
 $ copy u --to 127.0.0.1:19099 --promote
-! the source has no topic u
+! walrusmq copy: u is a mirror of a topic that the source doesn't have: --failover opens it for producers
+= exit 1
+$ copy u --to 127.0.0.1:19099 --failover
 ! u was last fed from 127.0.0.1:19091 at 2026-01-31 12:00:02 UTC. It then lacked 0 offsets, and it may lack whatever was written to the source since
 ! groups may read some records again. If the source returns, --append-late brings the rest
 ! walrusmq copy: can't ask you to confirm, since the input isn't a terminal: add --yes
 = exit 1
-$ copy u --to 127.0.0.1:19099 --promote --yes
-! the source has no topic u
+$ copy u --to 127.0.0.1:19099 --failover --yes
 ! u was last fed from 127.0.0.1:19091 at 2026-01-31 12:00:02 UTC. It then lacked 0 offsets, and it may lack whatever was written to the source since
 ! groups may read some records again. If the source returns, --append-late brings the rest
 | promoted u
@@ -277,14 +298,26 @@ $ copy u --to 127.0.0.1:19099 --promote --yes
 $ copy v --to 127.0.0.1:19099 -f
 ! created v with 1 partition
 ! v waits: the source: Fetch failed (lost)
-! caught up: copied 1 record of v, and the offsets of 0 groups. Ctrl-C copies the rest, promotes all topics, and stops
-! copying the rest. Ctrl-C again stops at once
-| copied 1 record of v, and the offsets of 0 groups. Promoted v
-= after 20 s
+! caught up: copied 1 record of v, and the offsets of 0 groups. Ctrl-C stops, and --promote opens a topic for producers
+! interrupted after 1 record. Run it again to go on
+= exit 130 after 20 s
+>>> interrupt(5.2)
+% copy v --to 127.0.0.1:19099 -f
+< n
+! caught up: copied 0 records of v, and the offsets of 0 groups. Ctrl-C stops, and --promote opens a topic for producers
+! Copy the rest, and promote 1 topic? [y/N]: n
+! interrupted after 0 records. Run it again to go on
+= exit 130 after 5 s
+$ copy v --to 127.0.0.1:19099
+! v is still a mirror, and refuses producers: add --promote
+| copied 0 records of v, and the offsets of 0 groups
+= exit 1 after 1 s
 >>> topic("w"); interrupt(5.2); interrupt(6.5); before("ListOffsets", lambda: sleep(9), when=lambda _: time.step_s >= 5)
-$ copy w --to 127.0.0.1:19099 -f
+% copy w --to 127.0.0.1:19099 -f
+< y
 ! created w with 1 partition
-! caught up: copied 0 records of w, and the offsets of 0 groups. Ctrl-C copies the rest, promotes all topics, and stops
+! caught up: copied 0 records of w, and the offsets of 0 groups. Ctrl-C stops, and --promote opens a topic for producers
+! Copy the rest, and promote 1 topic? [y/N]: y
 ! copying the rest. Ctrl-C again stops at once
 ! interrupted after 0 records. Run it again to go on
 = exit 130 after 6 s

@@ -27,7 +27,7 @@ from support.processes.copying import (
 from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
-from walrusmq.cli.copy import journal, keys, partitions, settings
+from walrusmq.cli.copy import chains, journal, keys, partitions, settings
 from walrusmq.cli.copy.sides import Side
 from walrusmq.cli.copy.waypoints import Waypoint
 from walrusmq.client import Acl, TopicPartition
@@ -55,7 +55,7 @@ def quick_takeovers(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(partitions, "MAX_BATCH_RECORDS", 3)
-    monkeypatch.setattr(journal, "MAX_BOOKMARKS", 2)
+    monkeypatch.setattr(chains, "SPANS_PER_BLOCK", 2)
 
 
 def test_records_and_settings_arrive_unchanged(source: Broker, target: Broker, copy: Copy) -> None:

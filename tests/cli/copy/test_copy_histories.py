@@ -10,7 +10,7 @@ from support.seeds import seeds
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
-from walrusmq.cli.copy import journal, partitions
+from walrusmq.cli.copy import chains, journal, partitions
 from walrusmq.testing import Broker
 
 STEPS = 45
@@ -131,7 +131,7 @@ def test_after_each_exit_with_0_records_and_positions_are_equal(
     seed: int, keeps_offsets: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(partitions, "MAX_BATCH_RECORDS", 3)
-    monkeypatch.setattr(journal, "MAX_BOOKMARKS", 2)
+    monkeypatch.setattr(chains, "SPANS_PER_BLOCK", 2)
     monkeypatch.setattr(journal, "TAKEOVER_S", 0)
     chance = random.Random(seed)
     with ExitStack() as stack:

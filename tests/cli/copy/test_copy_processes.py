@@ -19,6 +19,7 @@ from support.processes.copying import (
     fill_with_gaps,
     read,
 )
+from support.processes.following import type_yes
 from support.processes.forked_command import ForkedCommand
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -27,7 +28,7 @@ from walrusmq.testing import Broker, Cluster
 
 
 def started(folder: Path, source: str, target: str, *words: str) -> ForkedCommand:
-    return ForkedCommand(["copy", "--from", source, "--to", target, *words], {}, folder, folder / "log")
+    return ForkedCommand(["copy", "--from", source, "--to", target, *words], {}, folder, folder / "log", type_yes)
 
 
 @pytest.mark.slow
@@ -52,14 +53,14 @@ def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
         source.send("new", "d")
         commit(source.bootstrap_servers, "g", "t", 2)
         process.send_signal(signal.SIGINT)
-        assert process.wait(PROCESS_PATIENCE_S) == 0
+        assert process.wait(PROCESS_PATIENCE_S) == 1
     finally:
         process.kill()
-    assert (
-        (tmp_path / "log")
-        .read_text()
-        .endswith("copied 4 records of 2 topics, and the offsets of 1 group. Promoted new, t\n")
-    )
+    assert (tmp_path / "log").read_text().splitlines()[-3:] == [
+        "gone is a mirror of a topic that the source doesn't have: --failover opens it for producers",
+        "not all topics were promoted",
+        "copied 4 records of 2 topics, and the offsets of 1 group. Promoted new, t",
+    ]
     assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
     assert committed(target.bootstrap_servers, "g") == 2
 

@@ -64,7 +64,7 @@ def test_ctrl_c_promotes_nothing_unless_the_switch_is_safe(source, target, copie
 
     assert all(configs(target, topic)["walrus.mirror"] for topic in ("t", "quiet"))
     code, said = copier("--all")
-    assert (code, "t is still a mirror, so its producers would wait: add --promote" in said) == (1, True)
+    assert (code, "t is still a mirror, and refuses producers: add --promote" in said) == (1, True)
     assert copier("--all", "--promote")[0] == 0
     assert_same_offsets(source.bootstrap_servers, target.bootstrap_servers, "t")
 

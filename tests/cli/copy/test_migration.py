@@ -226,13 +226,15 @@ def test_no_record_is_lost_or_doubled_and_no_producer_waits_long(kafka, tmp_path
 
         services.stop("invoicer")
         eventually(lambda: forth.succeeds("--check", "--group", "invoicer"), 60)
-        services.start("invoicer", walrus)
         assert forth.succeeds("invoices", "--promote"), forth.said()
+        services.start("invoicer", walrus)
         services.go_on()
 
         services.stop("shop")
-        services.start("shop", walrus)
+        stopped_s = time.monotonic()
         assert forth.succeeds("orders", "--promote"), forth.said()
+        services.waits_s.append(time.monotonic() - stopped_s)
+        services.start("shop", walrus)
         services.go_on()
         assert forth.succeeds("--all", "--verify"), forth.said()
         follower.kill()

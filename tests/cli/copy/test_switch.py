@@ -102,9 +102,10 @@ def test_groups_move_one_at_a_time_and_are_then_left_alone(source, target, copie
 
     follower.says("group second has stopped on the source, and can start on the target")
     commit(source.bootstrap_servers, "first", "t", 4)
-    follower.says("group first has committed on the source after it had moved")
+    eventually(lambda: committed(target.bootstrap_servers, "first") == 4)
     assert follower.interrupt() == 0
 
+    commit(target.bootstrap_servers, "first", "t", 1)
     assert copier("t")[0] == 0
     assert committed(target.bootstrap_servers, "first") == 1
 
@@ -216,11 +217,12 @@ def test_a_mirror_is_promoted_without_its_source_only_when_told(source, target, 
     address = source.bootstrap_servers
     source.stop()
 
-    code, said = copier("t", "--promote")
+    assert copier("t", "--promote", "--yes")[0] == 1
+    code, said = copier("t", "--failover")
     assert (code, "add --yes" in said) == (1, True)
     assert f"t was last fed from {address} at " in said
 
-    assert copier("t", "--promote", "--yes")[0] == 0
+    assert copier("t", "--failover", "--yes")[0] == 0
     assert target.send("t", "c").offset == 2
     follower.kill()
 
@@ -231,7 +233,7 @@ def test_the_mirrors_of_another_source_are_not_promoted_without_it(source, targe
     copier.follow("t")
 
     assert (
-        main(["copy", "--all", "--from", free_address(), "--to", target.bootstrap_servers, "--promote", "--yes"]) == 1
+        main(["copy", "--all", "--from", free_address(), "--to", target.bootstrap_servers, "--failover", "--yes"]) == 1
     )
     assert f"t is a mirror of {source.bootstrap_servers}" in capsys.readouterr().err
 
@@ -334,7 +336,7 @@ def test_a_group_goes_back_while_its_topic_is_still_a_mirror(source, target, cop
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_verify_finds_a_record_that_differs(source, target, copier, monkeypatch, policy):
     source.create_topic("t", cleanup_policy=policy)
-    for key, value in ("ka", "kb", "jc"):
+    for key, value in ("ka", "kb", "jc", "id"):
         source.send("t", value, key=key)
     records_in = Side.records_in
 
@@ -349,3 +351,4 @@ def test_verify_finds_a_record_that_differs(source, target, copier, monkeypatch,
     assert copier("t", "--check")[0] == 0
     code, said = copier("t", "--verify")
     assert (code, "at offset 2" in said or "for 1 of its keys" in said) == (1, True)
+    assert copier("t", "--promote")[0] == (policy == "delete")  # a later pass may still mend keys

@@ -1,7 +1,9 @@
 """Runs ``walrusmq copy --follow`` in a process, and other runs of the command beside it."""
 
+import io
 import json
 import signal
+import sys
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -27,11 +29,27 @@ def hurry(set_attribute=setattr) -> None:
             set_attribute(module, name, value)
 
 
+class Keyboard(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def type_yes() -> None:
+    sys.stdin = Keyboard("y\n")
+
+
+def hurry_and_type_yes() -> None:
+    hurry()
+    type_yes()
+
+
 class Follower:
+    """Its user is at a terminal, and agrees to a promotion after Ctrl-C."""
+
     def __init__(self, folder: Path, words: list[str]) -> None:
         self.log = folder / f"follower-{len(list(folder.glob('follower-*')))}"
         self.log.touch()
-        self.process = ForkedCommand(["copy", *words, "--follow"], {}, folder, self.log, hurry)
+        self.process = ForkedCommand(["copy", *words, "--follow"], {}, folder, self.log, hurry_and_type_yes)
 
     def says(self, text: str, times: int = 1) -> None:
         """Wait until it has printed this."""

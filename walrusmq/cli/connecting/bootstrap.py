@@ -131,13 +131,19 @@ def named_cluster(name: str, other: str) -> Servers:
     options = {key.removeprefix(f"{name}_"): value for key, value in given.items() if key.startswith(f"{name}_")}
     properties = _properties(options["command_config"]) if "command_config" in options else {}
     text = options.get("servers") or properties.get("bootstrap.servers")
-    if text is None and not given.keys() & {f"{other}_servers", f"{other}_command_config"}:
+    if text is None and not is_named(other):
         raise click.UsageError(f"name the other cluster with --{name} or --{other}")
     text = text or unquoted(os.environ.get(BOOTSTRAP_VARIABLE, "")) or None
     servers = _servers(text, properties, {**options, IS_NAMED: "true"})
 
     click.get_current_context().meta[f"{REACH}.{name}"] = _options_to_reach(text, servers, options)
     return servers
+
+
+def is_named(name: str) -> bool:
+    """Whether the user has named one of two clusters."""
+    given: dict[str, str] = click.get_current_context().meta.get(SECURITY, {})
+    return bool(given.keys() & {f"{name}_servers", f"{name}_command_config"})
 
 
 def options_to_reach_named(name: str) -> list[Word]:

@@ -8,12 +8,12 @@
   `kept_offsets` places them instead, and `starts` moves first offsets.
 - `keys` finds keys whose tombstones the source has removed before they could be copied.
 - `waypoints` say which source offset each copied record had. `journal` keeps them in a topic of the target, with the
-  `topic_states`.
-- `mirrors` keeps other producers away until the promotion, which `without_source` does after a disaster.
+  `states` of topics and groups. `chains` translate offsets by them.
+- `mirrors` keeps other producers away until the promotion, which `failover` does without the source.
   `late_records` reach the source after that, and `way_back` recognizes a copy in the other direction.
 - `groups` copies committed offsets, after their `translation`. `access` copies ACLs and quotas.
 - `registries` decides when `schemas` copies a schema registry, with its ids.
-- `inspection` names a topic's differences, with `writers` and `verification`. `progress` tells the user.
+- `inspection` names a topic's differences, with `seams`, `writers` and `verification`. `progress` tells the user.
 
 The copy uses no transactions. Most consumers also read aborted records, so they would see duplicates after an
 interruption.

@@ -1,4 +1,4 @@
-"""``walrusmq copy --check``: says whether the switch is possible now. It writes nothing to either cluster."""
+"""``walrusmq copy --check``: says whether the switch is possible now. It writes nothing but a divergence."""
 
 import json
 from dataclasses import asdict
@@ -24,9 +24,10 @@ async def check(transfer: Transfer, *, only_groups: bool, as_json: bool) -> bool
         await transfer.wait_for_quiet()
     await transfer.inspect(only_groups=only_groups)
     if not only_groups:
+        await transfer.inspect_target()
         await _name_paused_writers(transfer)
 
-    is_ready = not progress.differences or transfer.job.options.allows_differences
+    is_ready = not progress.differences or (transfer.job.options.allows_differences and transfer.is_good)
     groups = [transfer.groups.reports[name] for name in sorted(transfer.groups.reports)]
     notes = [line for line in progress.notes if line not in progress.differences]
 

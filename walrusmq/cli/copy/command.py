@@ -23,6 +23,7 @@ CONTRADICTIONS = (
     ("--follow", "--promote"),
     ("--follow", "--append-late"),
     *((look, write) for look in ("--check", "--verify") for write in ("--follow", "--promote", "--append-late")),
+    *(("--failover", other) for other in ("--follow", "--promote", "--append-late", "--check", "--verify")),
     *(("--no-schemas", named) for named in ("--from-registry", "--to-registry")),
 )
 
@@ -36,8 +37,9 @@ CONTRADICTIONS = (
 @click.option("-f", "--follow", is_flag=True, help="Keep copying until Ctrl-C. Only the copy can write to the topics.")
 @click.option("--check", is_flag=True, help="Only say whether you can switch now. With just --group: that group.")
 @click.option("--verify", is_flag=True, help="Like --check, and compare all copied records.")
-@click.option("--promote", is_flag=True, help="Copy the rest, and open the topics for producers.")
-@click.option("-y", "--yes", is_flag=True, help="Promote even if the source is gone.")
+@click.option("--promote", is_flag=True, help="Copy the rest, compare, and open the topics for producers.")
+@click.option("--failover", is_flag=True, help="Open the topics as they are, without asking the source.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask before --failover.")
 @click.option("--append-late", is_flag=True, help="Append the records that have reached the source after the switch.")
 @click.option("--renumber", is_flag=True, help="Let records get new offsets. Groups are adjusted.")
 @rare_option("--keep-offsets", is_flag=True, help="Refuse to go on with a copy that began with --renumber.")

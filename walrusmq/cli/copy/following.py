@@ -16,7 +16,8 @@ from walrusmq.cli.copy.groups import SourceGroup
 from walrusmq.cli.copy.inspection import find_late
 from walrusmq.cli.copy.journal import TakenOver
 from walrusmq.cli.copy.sides import SideFailed, for_each
-from walrusmq.cli.copy.topic_copy import Stage, TopicCopy
+from walrusmq.cli.copy.states import Stage
+from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.cli.copy.transfer import Transfer
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.metadata import TopicPartition
@@ -144,6 +145,7 @@ class Following:
 
         if is_round:
             self._start_chore("groups", self._copy_groups)
+            self._start_chore("shortening", self._transfer.shorten_journal)
         if _is_due(self._due_s, "feeding", max(FEEDING_S, FEEDING_S_PER_TOPIC * len(topics))):
             self._start_chore("feeding", self._report_feeding)
         if _is_due(self._due_s, "access", ACCESS_S):
@@ -167,9 +169,9 @@ class Following:
         elif is_passing:
             self._progress.state(("trouble", topic.name), "waits", f"{topic.name} waits: {trouble.message}")
         elif isinstance(trouble, TakenOver):
-            is_promoting = self._job.journal.state(topic.pair.topic_key).holder
-            followed.due_s["retry"] = clocks.steady_s() + (0 if is_promoting or topic.is_promoted else RETRY_S)
-            if not (is_promoting or topic.is_promoted):
+            is_ending = topic.state.holder or not topic.state.stage.is_fed
+            followed.due_s["retry"] = clocks.steady_s() + (0 if is_ending else RETRY_S)
+            if not is_ending:
                 self._progress.state(("trouble", topic.name), trouble.message)
         else:
             followed.due_s["retry"] = clocks.steady_s() + RETRY_S
@@ -181,10 +183,11 @@ class Following:
             return
 
         await topic.observe()
-        if topic.stage is Stage.COPIED:
+        if topic.stage.is_fed:
             await self._watch_transactions(topic, followed)
             if _is_due(followed.due_s, "settings", SETTINGS_S):
                 await settings.follow(self._job, topic.pair.topic_key, is_new=False)
+                self._progress.state(("dropped", topic.name), await mirrors.find_dropped(self._job, topic.name))
         else:
             followed.held = {}
             followed.has_moved_on = True
@@ -203,7 +206,7 @@ class Following:
     async def _watch_live(self, topic: TopicCopy, followed: _Followed) -> None:
         """Look for late records. They may turn out to come from a copy in the other direction."""
         await self._job.journal.catch_up()
-        key = topic.source_ends, self._job.journal.state(topic.pair.topic_key).number
+        key = topic.source_ends, topic.state.number
         if topic.stage is Stage.REFLECTED or key == followed.late_ends:
             return
 
@@ -285,7 +288,7 @@ class Following:
         if not all(are_level) or is_failing:
             self._progress.state(CAUGHT_UP, "")
         elif self.has_passed:
-            line = f"{CAUGHT_UP}: {self._transfer.summary()}. Ctrl-C copies the rest, promotes all topics, and stops"
+            line = f"{CAUGHT_UP}: {self._transfer.summary()}. Ctrl-C stops, and --promote opens a topic for producers"
             self._progress.state(CAUGHT_UP, CAUGHT_UP, line)
 
     def _is_stuck(self, name: str) -> bool:
@@ -306,7 +309,7 @@ class Following:
         elif is_behind:
             self._progress.state(name, "behind", f"{name} is behind")
         elif topic.stage is Stage.IN_USE:
-            self._progress.state(name, "in use", f"{topic.foreign}, so it isn't followed any more")
+            self._progress.state(name, "in use", f"{topic.state.foreign}, so it isn't followed any more")
         elif topic.stage is Stage.PROMOTED:
             self._progress.state(name, "promoted", f"{name} is promoted, so it isn't followed any more")
         elif not (followed.is_busy or topic.trouble):

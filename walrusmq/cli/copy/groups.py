@@ -1,8 +1,6 @@
 """Translates each group's committed offsets for ``walrusmq copy``, so that it resumes at the same records.
 
-A group has *moved* once it has members or commits of its own on the target, and is then left alone. To tell those
-commits from the copy's, an offset without a text gets `MARK` as its text. Where that can't be relied on, a commit is
-the group's own if it is ahead of the source, or if it has changed since this run looked.
+A group has *moved* once it has members or commits of its own on the target. See `GroupState` for when that ends.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,6 +11,7 @@ from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.journal import TakenOver
 from walrusmq.cli.copy.selection import may_miss_groups
 from walrusmq.cli.copy.sides import Side, SideFailed, for_each
+from walrusmq.cli.copy.states import MARK, GroupStage, GroupState, Sighting, is_due
 from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.cli.copy.translation import Translated, translate
 from walrusmq.cli.parsing.commands import Failed
@@ -23,7 +22,6 @@ from walrusmq.client.offsets.committed import Commit
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 
-MARK = "walrusmq copy"
 SHARE = "share"
 STREAMS = "streams"
 IDLE_STATES = ("Empty", "Dead")
@@ -64,8 +62,6 @@ class Groups:
         """The result of the last `write` or `inspect`."""
         self._job = job
         self._names = names
-        self._known: dict[str, Commits] = {}
-        """What each group had on the target when it was last known not to have moved."""
         self._settled: dict[str, tuple[SourceGroup, bool]] = {}
         """What each group's report was made from: the source's group, and whether it had members on the target."""
         self._refusals: dict[str, str] = {}
@@ -81,6 +77,11 @@ class Groups:
 
     async def _list(self, side: Side) -> listings.Listing:
         return await side.call(listings.list_available(side, listings.GROUPS))
+
+    async def all_on_target(self) -> set[str] | None:
+        """The names of the target's groups. None if some may be missing."""
+        listing = await self._list(self._job.target)
+        return None if listing.gap or await may_miss_groups(self._job.target) else set(listing.entries)
 
     async def read(self, topics: Topics, *, is_final: bool = False) -> dict[str, SourceGroup]:
         """The source's groups in these topics. If some are missing from its listing, the others are still copied."""
@@ -133,7 +134,7 @@ class Groups:
         """Translate and commit offsets that were read before the records were copied."""
         used = _active((await self._list(self._job.target)).entries) if groups else set()
         changed = {name: group for name, group in groups.items() if (group, name in used) != self._settled.get(name)}
-        translated = await _translate(self._job, changed.values(), topics)
+        translated = await _translate(changed.values(), topics)
         self.reports = {name: report for name, report in self.reports.items() if name in groups}
 
         async def write_one(name: str) -> None:
@@ -176,26 +177,46 @@ class Groups:
         if not wanted:
             return
 
-        present, _ = await _commits(self._job.target, name, group.kind, is_stable=False)
-        known = self._known.get(name, {})
-        report.has_moved |= any(
-            _is_own(present[where], commit, known.get(where), group.kind != SHARE and _is_marking(topics, where))
-            for where, commit in wanted.items()
-            if where in present
-        )
+        job = self._job
+        has_members = report.has_moved
+        present, _ = await _commits(job.target, name, group.kind, is_stable=False)
+        states: list[GroupState] = []
+        changes: Commits = {}
 
-        changes = {where: commit for where, commit in wanted.items() if _is_due(present.get(where), commit, report)}
-        if changes and not only_checks and await self._commit(name, group.kind, changes, topics):
-            present |= changes
-            self._refusals.pop(name, None)
-        elif changes and not only_checks:
-            report.has_moved = True
+        for topic in (topics[each] for each in sorted({where.topic for where in wanted})):
+            own = {where: commit for where, commit in wanted.items() if where.topic == topic.name}
+            seen = {where: Sighting(group.commits[where].offset, own[where], present.get(where)) for where in own}
+            is_marking = group.kind != SHARE and any(chain.last.marks_commits for chain in topic.chains.values())
+            sightings = {str(where.partition): each for where, each in seen.items()}
+            states.append(self._state(name, topic).sighted(sightings, is_marking=is_marking, has_members=has_members))
+            changes |= {where: each.wanted for where, each in seen.items() if is_due(each, states[-1].stage)}
 
-        if not report.has_moved:
-            self._known[name] = {where: present[where] for where in wanted if where in present}
-        self._judge(report, wanted, present, known)
+        if not only_checks:
+            if changes and await self._commit(name, group.kind, changes, topics):
+                present |= changes
+                changes = {}
+                self._refusals.pop(name, None)
+            has_members |= bool(changes)
 
-    def _judge(self, report: GroupReport, wanted: Commits, present: Commits, known: Commits) -> None:
+            await job.journal.create(job.options.replicas)
+            unwritten = {where.topic for where in changes}
+            await for_each((state for state in states if state.key[0] not in unwritten), job.journal.add_group)
+
+        stages = {state.stage for state in states}
+        report.has_moved = has_members or (GroupStage.MOVED in stages and GroupStage.CONTESTED not in stages)
+        self._judge(report, wanted, present, is_contested=GroupStage.CONTESTED in stages)
+
+    def _state(self, name: str, topic: TopicCopy) -> GroupState:
+        """What this turn has stored about a group, or else the turn before it."""
+        key = *topic.pair.topic_key, name
+        turn = topic.turn
+        if (own := self._job.journal.groups.get(key)) and own.turn == turn:
+            return own
+
+        other = self._job.source_journal.groups.get((topic.name, topic.theirs.topic_id.hex(), name))
+        return other.turned(key) if other and other.turn == turn - 1 else GroupState(key, turn)
+
+    def _judge(self, report: GroupReport, wanted: Commits, present: Commits, *, is_contested: bool) -> None:
         name = report.group
         lags = [commit.offset - present[where].offset for where, commit in wanted.items() if where in present]
         report.lag = sum(lag for lag in lags if lag > 0)
@@ -206,11 +227,14 @@ class Groups:
         elif missing:
             advice = ". Stop its members there for a moment" if report.has_moved else " yet"
             report.differences.append(f"it has no offset for {missing[0]} on the target{advice}")
+        elif is_contested and not report.has_moved:
+            report.differences.append(
+                "it has committed on both sides, and is further on the target. Delete the group on the side whose "
+                "offsets shouldn't count"
+            )
         elif not report.has_moved and any(lags):
             report.differences.append("its latest offsets aren't on the target yet")
-        elif report.has_moved and any(
-            commit.offset > known[where].offset for where, commit in wanted.items() if where in known
-        ):
+        elif is_contested:
             self._job.progress.notify(
                 f"group {name} has committed on the source after it had moved, so both sides have read some records"
             )
@@ -274,7 +298,9 @@ class Groups:
             report.readers = await _find_readers(self._job.source, name, group, topics)
 
         if report.readers and report.has_moved:
-            report.differences.insert(0, "it runs on both sides. Stop its members on the source")
+            report.differences.insert(
+                0, "it runs on both sides. Stop its members on the source, or delete it on the target"
+            )
         elif report.readers:
             report.differences = ["it still has members on the source. Stop them, and run this again"]
         elif not (group.commits or report.differences) and self._names is None:
@@ -306,9 +332,7 @@ async def _commits(side: Side, name: str, kind: str, *, is_stable: bool) -> tupl
     return {where: Commit(start, "") for where, start in starts.items() if start is not None}, []
 
 
-async def _translate(
-    job: Job, groups: Collection[SourceGroup], topics: Topics
-) -> dict[tuple[TopicPartition, int], Translated]:
+async def _translate(groups: Collection[SourceGroup], topics: Topics) -> dict[tuple[TopicPartition, int], Translated]:
     places: dict[str, set[tuple[int, int]]] = {}
     for group in groups:
         for where, commit in group.commits.items():
@@ -317,28 +341,11 @@ async def _translate(
     found: dict[tuple[TopicPartition, int], Translated] = {}
     for name, some in places.items():
         try:
-            translated = await translate(job, topics[name], some)
+            translated = await translate(topics[name], some)
         except Failed as failure:
             translated = dict.fromkeys(some, Translated(None, failure.message))
         found |= {(TopicPartition(name, number), offset): each for (number, offset), each in translated.items()}
     return found
-
-
-def _is_marking(topics: Topics, where: TopicPartition) -> bool:
-    chain = topics[where.topic].chain(where.partition)
-    return chain is not None and chain.last.marks_commits
-
-
-def _is_own(present: Commit, wanted: Commit, known: Commit | None, is_marking: bool) -> bool:
-    """Whether a commit on the target is the group's own."""
-    if present.metadata == MARK or present in (wanted, known):
-        return False
-    return known is not None or (is_marking and wanted.metadata == MARK) or present.offset > wanted.offset
-
-
-def _is_due(present: Commit | None, wanted: Commit, report: GroupReport) -> bool:
-    """A group that has moved gets only the offsets that it lacks."""
-    return present is None or (not report.has_moved and present.offset != wanted.offset)
 
 
 async def _find_readers(source: Side, name: str, group: SourceGroup, topics: Topics) -> list[str]:

@@ -4,13 +4,13 @@ from dataclasses import dataclass, field
 
 from walrusmq.cli.copy import late_records, settings, writers
 from walrusmq.cli.copy.job import Job
-from walrusmq.cli.copy.topic_copy import Stage, TopicCopy
+from walrusmq.cli.copy.states import Stage
+from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.cli.copy.topics import RetentionPolicy
 from walrusmq.cli.copy.verification import verify
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
-from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.text.plurals import counted, first_few
 from walrusmq.runtime.timing import clocks
 
@@ -35,7 +35,7 @@ async def inspect(job: Job, topic: TopicCopy, report: TopicReport) -> None:
     earlier_ends = topic.source_ends
     await topic.observe()
     grown = [where for where, end in topic.source_ends.items() if end != earlier_ends.get(where)]
-    report.state = "mirror" if topic.is_mirror and topic.stage is Stage.COPIED else topic.stage.value
+    report.state = (Stage.MIRROR if topic.is_mirror else Stage.COPIED) if topic.stage.is_fed else topic.stage
     if topic.stage is Stage.REFLECTED:
         return
 
@@ -46,7 +46,7 @@ async def inspect(job: Job, topic: TopicCopy, report: TopicReport) -> None:
 
     if topic.stage is Stage.NEW:
         report.differences.append(f"{topic.name} isn't copied yet")
-    elif topic.stage is Stage.COPIED:
+    elif topic.stage.is_fed:
         await _inspect_copied(job, topic, report, is_written=bool(grown))
     else:
         await _inspect_live(job, topic, report)
@@ -97,11 +97,10 @@ async def _inspect_live(job: Job, topic: TopicCopy, report: TopicReport) -> None
 
     if topic.stage is Stage.IN_USE and not job.options.promotes:
         report.differences.append(
-            f"{topic.foreign}, so its copy has ended. If its producers have switched, confirm that with --promote"
+            f"{topic.state.foreign}, so its copy has ended. If its producers have switched, confirm that with --promote"
         )
 
-    configs = await job.target.configs(topic.name)
-    if Mirror.of({name: config.value for name, config in configs.items()}) and not job.options.promotes:
+    if await topic.is_closed() and not job.options.promotes:
         report.differences.append(f"the promotion of {topic.name} was interrupted: run it again")
 
 
@@ -122,7 +121,7 @@ async def _inspect_copied(job: Job, topic: TopicCopy, report: TopicReport, *, is
         report.differences.append(f"{name} lacks {lacking} on the target")
 
     if topic.is_mirror and not (options.follows or options.promotes or options.only_checks):
-        report.differences.append(f"{name} is still a mirror, so its producers would wait: add --promote")
+        report.differences.append(f"{name} is still a mirror, and refuses producers: add --promote")
 
     theirs = await job.source.configs(name)
     ours = await job.target.configs(name)
@@ -152,9 +151,7 @@ async def _find_missing(job: Job, topic: TopicCopy, theirs: RetentionPolicy, our
 
     at = EARLIEST if theirs.retention_ms < 0 else max(0, clocks.wall_ms() - theirs.retention_ms)
     firsts = await job.source.offsets([where for where in copies if starts[where]], at, READ_COMMITTED)
-    translated = await job.journal.translate((copies[where].key, first) for where, first in firsts.items())
-
     for where, first in firsts.items():
-        if min(translated[copies[where].key, first], copies[where].target_end) < starts[where]:
+        if min(copies[where].chain.forth(first), copies[where].target_end) < starts[where]:
             found.append(f"{where} on the target has deleted records that the source still has: check its retention")
     return found

@@ -1,6 +1,7 @@
 """What all parts of one run of ``walrusmq copy`` share."""
 
 import asyncio
+import copy
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -21,6 +22,7 @@ class Options(NamedTuple):
     replicas: int
     follows: bool = False
     promotes: bool = False
+    fails_over: bool = False
     renumbers: bool = False
     insists_on_offsets: bool = False
     appends_late: bool = False
@@ -53,6 +55,14 @@ class Job:
     def __post_init__(self) -> None:
         self.journal = Journal(self.target)
         self.source_journal = Journal(self.source)
+
+    def reversed(self) -> Job:
+        """The job of a run in the other direction, which only checks."""
+        other = copy.copy(self)
+        other.source, other.target = self.target, self.source
+        other.journal, other.source_journal = self.source_journal, self.journal
+        other.options = Options(self.options.replicas, only_checks=True)
+        return other
 
     async def read_each[T](self, partitions: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]]) -> None:
         """Like `for_each`, for work that holds a partition's batches in memory."""

@@ -1,26 +1,29 @@
 """The journal of ``walrusmq copy``: a topic on the target that stores the progress of all copies into that cluster.
 
-Its records are *waypoints* (see ``waypoints``), which map source offsets to target offsets, and the states of topics
-(see ``topic_states``). A *run* is one execution of the command.
+Its records are *waypoints* (see ``waypoints``), which map source offsets to target offsets, and the ``states`` of
+topics and groups. A *run* is one execution of the command.
+
+A *checkpoint* sums up all records before an offset, which are then deleted. Its parts lie among the later records.
 """
 
 import asyncio
+import json
 import math
 import secrets
-from bisect import bisect_right
-from collections.abc import AsyncIterator, Iterable
-from dataclasses import dataclass, replace
+from collections.abc import AsyncIterator, Callable, Collection
+from dataclasses import replace
 from typing import Any
 
+from walrusmq.cli.copy import states
+from walrusmq.cli.copy.chains import Chain
 from walrusmq.cli.copy.merged import Merged
 from walrusmq.cli.copy.sides import Side, SideFailed
-from walrusmq.cli.copy.topic_states import TopicState
+from walrusmq.cli.copy.states import GroupState, TopicState
 from walrusmq.cli.copy.waypoints import Key, TopicKey, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.consumer.isolation import READ_UNCOMMITTED
 from walrusmq.client.encoding import NO_HEADERS, Unsent, encode_batch
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.offsets.gaps import joined
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
@@ -30,14 +33,21 @@ TOPIC = "_walrusmq_copy"
 WHERE = TopicPartition(TOPIC, 0)
 SETTINGS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 LOST = f"{TOPIC} was deleted on the target during the copy, so the copied topics can't be continued"
-MAX_BOOKMARKS = 256
-"""The size of the sparse index of a partition's waypoints. Others are found by scanning from the nearest entry."""
 LEASE_S = 2.0
 """A run may write for this long after it last checked that no other run has taken over."""
 TAKEOVER_S = 3.0
 """How long a new run waits after taking over: the old run's lease, plus time for its last batch to arrive."""
 MAX_RENEWALS = 10
 BATCH_BYTES = 256 << 10
+MAX_SPARE_RECORDS = 2_000
+"""A checkpoint is due when the journal has this many more records than the checkpoint would have entries."""
+
+_PART = b'{"format":5,'
+_TOPIC_STATES = tuple(b'{"format":%d,' % each for each in (states.OLD_TOPIC_FORMAT, states.TOPIC_FORMAT))
+_GROUP_STATE = b'{"format":%d,' % states.GROUP_FORMAT
+
+type Entry = Waypoint | TopicState | GroupState | bytes
+"""Bytes are a part of a checkpoint: a line of JSON that says which, and a slice of its text."""
 
 
 class JournalFailed(Failed):
@@ -48,74 +58,8 @@ class TakenOver(Failed):
     """Another run has a topic now."""
 
 
-class Chain:
-    """One partition's waypoints in memory: the first, the last, and a sparse index into the journal for the others."""
-
-    def __init__(self, first: Waypoint, offset: int, previous: Chain | None) -> None:
-        """``previous`` has the waypoints from before the topic last went the other way."""
-        self._previous = previous
-        self.first = self.last = first
-        self.last_offset = offset
-        self._bookmarks = [(first.source_offset, first.target_offset, offset)]
-        self._spacing = 1
-
-    def add(self, waypoint: Waypoint, offset: int) -> None:
-        """Add the next waypoint, which is at ``offset`` in the journal."""
-        self.last = waypoint
-        self.last_offset = offset
-        if waypoint.number % self._spacing == 0:
-            self._bookmarks.append((waypoint.source_offset, waypoint.target_offset, offset))
-        if len(self._bookmarks) > MAX_BOOKMARKS:
-            self._bookmarks = self._bookmarks[::2]
-            self._spacing = 2 * self._spacing
-
-    def before(self, offset: int, *, is_back: bool) -> Chain:
-        """The last chain that begins before an offset, or else the first. See `where_to_look`."""
-        chain = self
-        while chain._previous is not None and _begins_at(chain.first, is_back) >= offset:
-            chain = chain._previous
-        return chain
-
-    def where_to_look(self, offset: int, *, is_back: bool) -> tuple[int, int]:
-        """The range of the journal that holds the waypoint covering ``offset``, and the waypoint after it.
-
-        The offset is the source's, or with ``is_back`` the target's. The range begins with a waypoint of this chain.
-        """
-        at = max(bisect_right(self._bookmarks, offset, key=lambda bookmark: bookmark[is_back]), 1)
-        last = self._bookmarks[at][2] if at < len(self._bookmarks) else self.last_offset
-        return self._bookmarks[at - 1][2], last + 1
-
-
-def _begins_at(waypoint: Waypoint, is_back: bool) -> int:
-    return waypoint.target_offset if is_back else waypoint.source_offset
-
-
-def _planned(waypoint: Waypoint, offset: int, is_back: bool) -> int:
-    return waypoint.source_at(offset) if is_back else waypoint.target_offset + waypoint.count_before(offset)
-
-
-@dataclass(slots=True)
-class _Search:
-    """Scans a range of the journal for the waypoint that covers an offset, and for the waypoint after it."""
-
-    wanted: int
-    is_back: bool
-    first: int
-    end: int
-    best: Waypoint | None = None
-    following: Waypoint | None = None
-
-    def consider(self, waypoint: Waypoint, offset: int) -> None:
-        is_next = self.best is not None and waypoint.number == self.best.number + 1
-        if offset == self.first or (is_next and _begins_at(waypoint, self.is_back) <= self.wanted):
-            self.best = waypoint
-        elif is_next:
-            self.end = offset
-            self.following = waypoint
-
-
 class Journal:
-    """Writes waypoints and states to the journal, reads them back, and uses them to translate offsets.
+    """Writes waypoints and states to the journal, and reads them back.
 
     A record is valid only if its number directly follows that of the last valid one of its partition or topic.
     Duplicate and late records are therefore ignored.
@@ -126,6 +70,7 @@ class Journal:
 
     def __init__(self, target: Side) -> None:
         self.chains: dict[Key, Chain] = {}
+        self.groups: dict[tuple[str, str, str], GroupState] = {}
         self.run = secrets.token_hex(4)
         self.exists = False
         self.others_seen_s: dict[TopicKey, float] = {}
@@ -133,18 +78,14 @@ class Journal:
         self._target = target
         self._states: dict[TopicKey, TopicState] = {}
         self._claimed: set[TopicKey] = set()
-        self._ignored: set[int] = set()
-        """The offsets of waypoints that had the right number, but came while another run held their topic."""
-        self._end = 0
+        self._start = self._end = self._applied = 0
         self._lock = asyncio.Lock()
         self._seen_s = (-math.inf, -math.inf)
         self._writes = Merged(self._write)
 
     async def open(self) -> None:
         """Read the records of other runs, if there is a journal."""
-        if not self.exists and await self._target.topics(TOPIC):
-            self._end = (await self._target.offsets([WHERE], EARLIEST, READ_UNCOMMITTED))[WHERE]
-            self.exists = True
+        self.exists = self.exists or bool(await self._target.topics(TOPIC))
         await self.catch_up()
 
     async def create(self, replicas: int) -> None:
@@ -177,8 +118,11 @@ class Journal:
 
     async def _read_all(self) -> None:
         asked_s = _clocks_s()
-        await self._read_to((await self._target.offsets([WHERE], LATEST, READ_UNCOMMITTED))[WHERE])
+        await self._read_to(await self._offset(LATEST))
         self._seen_s = asked_s
+
+    async def _offset(self, at: int) -> int:
+        return (await self._target.offsets([WHERE], at, READ_UNCOMMITTED))[WHERE]
 
     async def hold_lease(self, topic: TopicKey) -> None:
         """Renew the lease if necessary. Call this right before each write. Raises TakenOver."""
@@ -203,25 +147,35 @@ class Journal:
         await self._writes.get([replace(record, run=self.run)])
         self._check_claim(record.key[:2])
 
-    async def update(self, topic: TopicKey, **changes: Any) -> None:
-        """Change a topic's state."""
-        while (state := self.state(topic)) != replace(state, **changes):
-            await self.add(replace(state, number=state.number + 1, **changes))
+    async def add_group(self, state: GroupState) -> None:
+        """Store a group's state. Any run may, also for a topic that is promoted."""
+        if self.groups.get(state.key) != state:
+            await self._writes.get([state])
 
-    async def _write(self, records: list[Waypoint | TopicState]) -> None:
-        some: list[Waypoint | TopicState] = []
+    async def change(self, topic: TopicKey, transition: Callable[[TopicState], TopicState]) -> None:
+        """Apply one of a topic's transitions."""
+        while (state := self.state(topic)) != (changed := transition(state)):
+            await self.add(replace(changed, number=state.number + 1))
+
+    async def update(self, topic: TopicKey, **changes: Any) -> None:
+        """Change fields of a topic's state, other than its stage."""
+        await self.change(topic, lambda state: replace(state, **changes))
+
+    async def _write(self, records: list[Entry]) -> None:
+        some: list[Entry] = []
         fields: Unsent = []
         size_bytes = 0
 
         for count, record in enumerate(records, 1):
             some.append(record)
-            fields += (clocks.wall_ms(), None, value := record.encode(), NO_HEADERS)
+            value = record if isinstance(record, bytes) else record.encode()
+            fields += (clocks.wall_ms(), None, value, NO_HEADERS)
             size_bytes += len(value)
             if size_bytes > BATCH_BYTES or count == len(records):
                 await self._write_batch(some, encode_batch(fields, Codec.LZ4, -1, -1, -1))
                 some, fields, size_bytes = [], [], 0
 
-    async def _write_batch(self, records: list[Waypoint | TopicState], batch: bytearray) -> None:
+    async def _write_batch(self, records: list[Entry], batch: bytearray) -> None:
         known_end = self._end
         offset = await self._target.retried(f"writing to {TOPIC}", lambda: self._target.produce(WHERE, batch))
         if offset < known_end:
@@ -229,99 +183,145 @@ class Journal:
 
         async with self._lock:
             await self._read_to(offset)
-            if self._end == offset:
-                for at, record in enumerate(records, offset):
+            for at, record in enumerate(records, offset):
+                if at == self._end:
                     self._apply(record, at)
 
     async def _read_to(self, end: int) -> None:
-        async for offset, record in self._records(self._end, end):
-            self._apply(record, offset)
-        self._end = max(self._end, end)
+        while self._end < end:
+            start = self._start
+            try:
+                if self._end < start:
+                    await self._load_checkpoint(start)
+                async for offset, value in self._values(self._end, end):
+                    self._apply(self._decode(value, offset), offset)
+                self._end = max(self._end, end)
+            except SideFailed as failure:
+                if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                    raise
+                self._start = await self._offset(EARLIEST)
+                if self._start <= start:
+                    raise
 
-    def _apply(self, record: Waypoint | TopicState, offset: int) -> None:
-        topic = record.key[:2]
+    async def _values(self, start: int, end: int) -> AsyncIterator[tuple[int, bytes]]:
+        async for _, batch in self._target.batches(WHERE, NO_TOPIC_ID, start, end, READ_UNCOMMITTED):
+            for record in () if batch is None else self._target.records_in(WHERE, batch):
+                if record.offset >= start:
+                    yield record.offset, record.value or b""
+
+    def _decode(self, value: bytes, offset: int) -> Entry:
+        try:
+            if value.startswith(_TOPIC_STATES):
+                return TopicState.decode(value)
+            if value.startswith(_GROUP_STATE):
+                return GroupState.decode(value)
+            return value if value.startswith(_PART) else Waypoint.decode(value)
+        except ValueError:
+            raise self._unknown(offset) from None
+
+    def _unknown(self, offset: int) -> JournalFailed:
+        return JournalFailed(
+            f"{TOPIC} on the {self._target.name} has a record at offset {offset} that this version of `walrusmq copy` "
+            "didn't write: use the version that began the copy"
+        )
+
+    def _apply(self, record: Entry, offset: int) -> None:
         self._end = offset + 1
+        self._applied += 1
+        if isinstance(record, GroupState):
+            self.groups[record.key] = record
+        elif isinstance(record, TopicState) and record.number == self.state(record.key).number + 1:
+            self._states[record.key] = record
+            self._note_writer(record)
+        elif isinstance(record, Waypoint) and self._extend(record):
+            self._note_writer(record)
 
-        if isinstance(record, TopicState):
-            if record.number != self.state(topic).number + 1:
-                return
-            self._states[topic] = record
-        elif not self._extend(record, offset):
-            return
-
+    def _note_writer(self, record: Waypoint | TopicState) -> None:
+        topic = record.key[:2]
         if record.run != self.run:
             self._claimed.discard(topic)
             self.others_seen_s[topic] = clocks.steady_s()
         elif isinstance(record, TopicState) and record.holder == self.run:
             self._claimed.add(topic)  # it wins over the waypoints that came just before it
 
-    def _extend(self, waypoint: Waypoint, offset: int) -> bool:
+    def _extend(self, waypoint: Waypoint) -> bool:
         chain = self.chains.get(waypoint.key)
-        if waypoint.number != (0 if chain is None else chain.last.number + 1):
-            return False
-        if self.state(waypoint.key[:2]).holder not in ("", waypoint.run):
-            self._ignored.add(offset)
+        is_next = waypoint.number == (0 if chain is None else chain.last.number + 1)
+        if not is_next or self.state(waypoint.key[:2]).holder not in ("", waypoint.run):
             return False
 
         if chain is None or chain.last.turn != waypoint.turn:
-            self.chains[waypoint.key] = Chain(waypoint, offset, chain)
+            self.chains[waypoint.key] = Chain(waypoint, waypoint, chain)
         else:
-            chain.add(waypoint, offset)
+            chain.add(waypoint)
         return True
 
-    async def _records(self, start: int, end: int) -> AsyncIterator[tuple[int, Waypoint | TopicState]]:
-        async for _, batch in self._target.batches(WHERE, NO_TOPIC_ID, start, end, READ_UNCOMMITTED):
-            if batch is None:
+    @property
+    def is_long(self) -> bool:
+        """Whether a checkpoint is due."""
+        entries = len(self._states) + len(self.groups) + sum(1 + len(chain.blocks) for chain in self.chains.values())
+        return min(self._end - self._start, self._applied) > MAX_SPARE_RECORDS + entries  # offsets may jump
+
+    async def shorten(self, groups: Collection[str] | None) -> None:
+        """Replace the records with a checkpoint. If all the target's ``groups`` are known, others are forgotten."""
+        target = self._target
+        self._start = await self._offset(EARLIEST)
+        if not self.is_long:  # another run has done it
+            return
+
+        await target.delete_before(WHERE, self._start)  # without that right, a checkpoint would only make it longer
+        long = {key: chain for key, chain in self.chains.items() if len(chain.blocks) > 1}
+        topics = await target.topics(*{key[0] for key in long}, hidden_is_missing=True) if long else {}
+        for (name, topic_id, number), chain in long.items():
+            if name in topics and topics[name].topic_id.hex() == topic_id:
+                where = TopicPartition(name, number)
+                chain.forget_before((await target.offsets([where], EARLIEST, READ_UNCOMMITTED))[where])
+
+        self.groups = {key: state for key, state in self.groups.items() if groups is None or key[2] in groups}
+        stored = [[each.encode().decode() for each in some.values()] for some in (self._states, self.groups)]
+        text = json.dumps([*stored, [chain.as_json() for chain in self.chains.values()]]).encode()
+        end = self._end
+
+        slices = [text[at : at + BATCH_BYTES] for at in range(0, len(text), BATCH_BYTES)]
+        head = _PART + b'"end":%d,"run":"%s","parts":%d,' % (end, self.run.encode(), len(slices))
+        await self._writes.get(head + b'"part":%d}\n' % number + each for number, each in enumerate(slices))
+        await target.delete_before(WHERE, end)
+        self._start = max(self._start, end)
+
+    async def _load_checkpoint(self, start: int) -> None:
+        """Go on from a whole checkpoint that leaves out no record. Without one, somebody has purged the journal."""
+        checkpoints: dict[tuple[int, str], dict[int, bytes]] = {}
+        async for offset, value in self._values(start, await self._offset(LATEST)):
+            if not value.startswith(_PART):
                 continue
 
-            for record in self._target.records_in(WHERE, batch):
-                if record.offset < start:
-                    continue
-                try:
-                    kind = TopicState if TopicState.is_in(record.value) else Waypoint
-                    yield record.offset, kind.decode(record.value)
-                except ValueError:
-                    raise JournalFailed(
-                        f"{TOPIC} on the {self._target.name} has a record at offset {record.offset} that this version "
-                        "of `walrusmq copy` didn't write: use the version that began the copy"
-                    ) from None
+            try:
+                line, _, text = value.partition(b"\n")
+                head = json.loads(line)
+                parts = checkpoints.setdefault((head["end"], head["run"]), {})
+                parts[head["part"]] = text
+                if len(parts) == head["parts"] and head["end"] >= start:
+                    self._restore(*json.loads(b"".join(parts[number] for number in sorted(parts))))
+                    self._end = head["end"]
+                    return
+            except ValueError, TypeError, KeyError, AttributeError, RecursionError:
+                raise self._unknown(offset) from None
 
-    async def translate(
-        self, places: Iterable[tuple[Key, int]], *, is_back: bool = False, in_any_turn: bool = False
-    ) -> dict[tuple[Key, int], int]:
-        """For each partition and source offset, the target's offset of the first copied record at or after it.
+        if self._end:
+            raise JournalFailed(LOST)
+        self._end = start
 
-        With ``is_back``, it is the other way round. A waypoint applies only up to the next waypoint. For the last
-        waypoint, the caller must cap the result at the target's end.
-        """
-        found = {}
-        searches = dict[Key, list[_Search]]()
-        for key, wanted in places:
-            chain = self.chains[key]
-            chain = chain.before(wanted, is_back=is_back) if in_any_turn else chain
-            if chain.last.keeps_offsets:
-                found[key, wanted] = wanted
-            elif wanted >= _begins_at(chain.last, is_back) or chain.last is chain.first:
-                found[key, wanted] = _planned(chain.last, wanted, is_back)
-            else:
-                search = _Search(wanted, is_back, *chain.where_to_look(wanted, is_back=is_back))
-                searches.setdefault(key, []).append(search)
+    def _restore(self, topics: list[str], groups: list[str], chains: list[Any]) -> None:
+        self.groups = {state.key: state for state in (GroupState.decode(each.encode()) for each in groups)}
+        for chain in map(Chain.from_json, chains):
+            if (known := self.chains.get(chain.last.key)) is None or known.last != chain.last:
+                self._note_writer(chain.last)
+            self.chains[chain.last.key] = chain
 
-        for start, end in joined([(search.first, search.end) for some in searches.values() for search in some]):
-            async for offset, record in self._records(start, end):
-                if isinstance(record, Waypoint) and offset not in self._ignored:
-                    for search in searches.get(record.key, ()):
-                        if search.first <= offset < search.end:
-                            search.consider(record, offset)
-
-        for key, some in searches.items():
-            for search in some:
-                if search.best is None or search.following is None:
-                    raise Failed(f"records of {TOPIC} were deleted, so offsets can't be translated")
-                planned = _planned(search.best, search.wanted, is_back)
-                found[key, search.wanted] = min(planned, _begins_at(search.following, not is_back))
-
-        return found
+        for state in (TopicState.decode(each.encode()) for each in topics):
+            if state != self.state(state.key):
+                self._note_writer(state)
+            self._states[state.key] = state
 
 
 def _clocks_s() -> tuple[float, float]:

@@ -285,7 +285,7 @@ class PlacingCopy(PartitionCopy):
 
         await self._journal.catch_up()
         if end < self.target_end:
-            raise self._lost()
+            raise self.lost(end)
 
         own_end = self.target_end
         unseen = max(start, own_end)
@@ -297,7 +297,10 @@ class PlacingCopy(PartitionCopy):
                 raise self._foreign(header.base_offset)
 
         # A run checks the target before it goes on after other batches. So only those after its last are in doubt.
-        if own_end < end and await self._needs_offsets(own_end, end):
+        if own_end < end and self._options.fails_over:
+            self._progress.notify(f"{self.where} on the target has no records at offsets {own_end} to {end - 1}")
+            end = own_end
+        elif own_end < end and await self._needs_offsets(own_end, end):
             raise Broken(
                 f"{self.where} on the target has used up offsets {own_end} to {end - 1}, and lacks their records"
             )

@@ -10,7 +10,7 @@ from functools import partial
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.partitions import PartitionCopy
 from walrusmq.cli.copy.sides import Side
-from walrusmq.cli.copy.topic_states import TopicState
+from walrusmq.cli.copy.states import TopicState
 from walrusmq.cli.copy.topics import TopicPair
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, Unsent, encode_batch, pack_headers

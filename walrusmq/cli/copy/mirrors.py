@@ -1,9 +1,14 @@
 """Makes a topic of the target a mirror, says when it was last fed, and opens it again. See ``protocol/mirrors``."""
 
+import time
+from collections.abc import Iterable
+
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.settings import try_to_alter
+from walrusmq.cli.copy.sides import SideFailed
 from walrusmq.cli.copy.waypoints import TopicKey
 from walrusmq.protocol import mirrors
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.timing import clocks
 
@@ -17,6 +22,37 @@ UNPROTECTED = (
 async def mirror_of(job: Job, name: str) -> Mirror | None:
     """What the target says about one of its topics."""
     return Mirror.of({key: config.value for key, config in (await job.target.configs(name)).items()})
+
+
+async def find(job: Job, name: str) -> Mirror | None:
+    """Like `mirror_of`, for any topic of the target. One that this user may not configure is nothing to the copy."""
+    try:
+        return await mirror_of(job, name)
+    except SideFailed as failure:
+        if failure.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return None
+
+
+def is_of(mirror: Mirror, addresses: Iterable[str]) -> bool:
+    """A source that is down, or has lost its disks, can only be known by its addresses."""
+    return not set(addresses).isdisjoint(mirror.source.split(","))
+
+
+async def find_dropped(job: Job, name: str) -> str:
+    """What to say if the topic has dropped records as a mirror. Otherwise empty."""
+    note = (await job.target.configs(name)).get(mirrors.DROPPED_MS)
+    if not (dropped_ms := int(note.value or 0) if note else 0):
+        return ""
+    return (
+        f"{name} has dropped records with acks=0 as a mirror, from {moment(dropped_ms)} on, and their producer wasn't "
+        f"told. Send them again after the promotion, and then give the topic {mirrors.DROPPED_MS}=0 on the target"
+    )
+
+
+def moment(time_ms: int) -> str:
+    """A time in UTC."""
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time_ms / 1000))
 
 
 async def close(job: Job, topic: TopicKey) -> bool:

@@ -12,8 +12,9 @@ under its own waypoint, and while it holds the journal's lease.
 from collections.abc import Collection
 from dataclasses import replace
 from itertools import batched
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from walrusmq.cli.copy.chains import Chain
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import deleted_keys
 from walrusmq.cli.copy.modes import RENUMBER
@@ -27,6 +28,7 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
+from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import MAX_SEQUENCE, BatchHeader
@@ -53,21 +55,41 @@ IN_THE_WAY = {
 
 The source may hold old records that break its topic's current settings, which the target has copied.
 """
-SPOILT = "spoilt"
-"""Stored as `Waypoint.origin` when a target partition has wrong records, and must be deleted and copied again."""
 
 
 class Broken(Failed):
-    """A topic's copy can't be continued. The message has no advice, which depends on what only the target has."""
+    """A topic's copy can't be continued. The ``advice`` depends on the whole topic, and is added later."""
+
+    def __init__(self, fact: str, advice: str = "") -> None:
+        super().__init__(f"{fact}. {advice}" if advice else fact)
+        self.fact = fact
+
+
+class Diverged(Broken):
+    """Records that were copied differ. That is stored, since new records could hide it."""
 
 
 class InUse(Failed):
     """Other producers have written to a partition of the target."""
 
 
-def spoilt(where: TopicPartition) -> Broken:
-    """The error for a partition that is `SPOILT`."""
-    return Broken(f"{where} on the target has a late batch of an earlier run in place of other records")
+class Seam(NamedTuple):
+    """The last record that was copied before a source offset. See ``seams``."""
+
+    position: int
+    offset: int
+    """Its offset on the source. Without a record, the source has none from here to the position."""
+    digest: int | None
+
+    @classmethod
+    def at(cls, position: int, offset: int, record: Record) -> Seam:
+        """The digest is valid only in this process."""
+        return cls(position, offset, hash((record.timestamp, record.key, record.value, *record.headers)))
+
+
+def spoilt(where: TopicPartition) -> Diverged:
+    """The error for a partition with wrong records."""
+    return Diverged(f"{where} on the target has a late batch of an earlier run in place of other records")
 
 
 class PartitionCopy:
@@ -77,13 +99,14 @@ class PartitionCopy:
         """The batches of the producers in ``skipped`` aren't copied."""
         self.where = TopicPartition(topic.name, number)
         self.key: Key = topic.key(number)
+        self.skipped = skipped
+        self.seam: Seam | None = None
         self._topic = topic
         self._source = job.source
         self._target = job.target
         self._journal = job.journal
         self._progress = job.progress
         self._options = job.options
-        self._skipped = skipped
         self._reached = 0
         self._read_to = 0
         self._bytes_since_waypoint = 0
@@ -93,8 +116,13 @@ class PartitionCopy:
         self._may_get_late_batch = False
 
     @property
+    def chain(self) -> Chain:
+        """Its waypoints."""
+        return self._journal.chains[self.key]
+
+    @property
     def _waypoint(self) -> Waypoint:
-        return self._journal.chains[self.key].last
+        return self.chain.last
 
     @property
     def target_end(self) -> int:
@@ -184,18 +212,21 @@ class PartitionCopy:
         size_bytes = 0
         codec = Codec.NONE
         expected = start
+        last = None
 
         async for header, batch in self._source.batches(self.where, self._topic.source_id, start, end, READ_COMMITTED):
             lacks_records = batch is not None and header.record_count <= header.last_offset - header.base_offset
             self._has_missed_offsets |= header.base_offset > expected or lacks_records or not header.has_records
             expected = header.last_offset + 1
-            if batch is None or header.producer_id in self._skipped:
+            if batch is None or header.producer_id in self.skipped:
                 continue
 
-            for _, _, offset, timestamp, key, value, headers in self._source.records_in(self.where, batch):
+            for record in self._source.records_in(self.where, batch):
+                _, _, offset, timestamp, key, value, headers = record
                 if not start <= offset < end:
                     continue
 
+                last = record
                 packed = pack_headers(headers) if headers else NO_HEADERS
                 record_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(packed)
                 if size_bytes + record_bytes > self._batch_bytes or len(offsets) == MAX_BATCH_RECORDS:
@@ -215,6 +246,7 @@ class PartitionCopy:
         if end != self.target_end:
             await self._renumber()
         self._read_to = end
+        self.seam = None if last is None else Seam.at(end, last.offset, last)
 
     async def check_keys(self, *, is_compacted: bool) -> None:
         """Write a tombstone for each key that the source has deleted, but that still has a value on the target."""
@@ -276,7 +308,6 @@ class PartitionCopy:
             for record in self._target.records_in(self.where, batch):
                 at = (record.offset - first) * FIELDS
                 if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
-                    await self._add_waypoint([], origin=SPOILT)
                     raise spoilt(self.where)
 
     async def _write_rest(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
@@ -370,7 +401,7 @@ class PartitionCopy:
         # Read the waypoints after the offsets: a waypoint is written before its batches, so none is missed.
         await self._journal.catch_up()
         if end < self.target_end:
-            raise self._lost()
+            raise self.lost(end)
 
         unseen = max(start, self.target_end)
         async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
@@ -401,8 +432,10 @@ class PartitionCopy:
         gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
         if gap_start is None or gap_start - self._waypoint.target_offset > self._waypoint.room:
             raise self._foreign(self.target_end)
-        if gap_start < self.target_end or index not in (None, gap_start - self._waypoint.target_offset):
-            raise self._lost()
+        if gap_start < self.target_end:
+            raise self.lost(gap_start)
+        if index not in (None, gap_start - self._waypoint.target_offset):
+            raise self.lost(-1)
         if self._options.only_checks:
             raise Failed(f"the offsets of {self.where} have jumped on the target, and the copy hasn't run since")
 
@@ -417,5 +450,7 @@ class PartitionCopy:
     def _foreign(self, offset: int) -> InUse:
         return InUse(f"{self.where} on the target has records that this copy didn't write, from offset {offset} on")
 
-    def _lost(self) -> Broken:
-        return Broken(f"{self.where} on the target has lost records that were copied")
+    def lost(self, end: int) -> Failed:
+        """The error for a target that ends too early. What came after the last waypoint can be copied again."""
+        fact = f"{self.where} on the {self._target.name} has lost records that were copied"
+        return Diverged(fact) if end < self._waypoint.target_offset else Failed(f"{fact}: run this again")

@@ -2,14 +2,15 @@
 
 import asyncio
 import signal
+from contextlib import AsyncExitStack
 from typing import NamedTuple
 
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.connecting.bootstrap import named_cluster
+from walrusmq.cli.connecting.bootstrap import is_named, named_cluster
 from walrusmq.cli.connecting.registries import side_registry
-from walrusmq.cli.copy import registries, without_source
+from walrusmq.cli.copy import failover, registries
 from walrusmq.cli.copy.access import Access
 from walrusmq.cli.copy.check import check
 from walrusmq.cli.copy.following import Following
@@ -18,11 +19,14 @@ from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, RegistrySide, SchemaCopy
 from walrusmq.cli.copy.selection import ALL, Selection
 from walrusmq.cli.copy.sides import Side, SideFailed, with_flags_of
-from walrusmq.cli.copy.transfer import Transfer, UnknownTopic
-from walrusmq.cli.parsing.commands import Failed, show_result
+from walrusmq.cli.copy.transfer import Transfer
+from walrusmq.cli.parsing.commands import Failed, can_ask, confirm, show_result
 from walrusmq.client.admin.admin import CLUSTER_DEFAULT
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.work.tasks import shielded
+
+RECONNECT_S = 1.0
+"""The pause before --follow starts again, if a cluster is down."""
 
 
 class Wishes(NamedTuple):
@@ -35,6 +39,7 @@ class Wishes(NamedTuple):
     check: bool
     verify: bool
     promote: bool
+    failover: bool
     yes: bool
     append_late: bool
     renumber: bool
@@ -61,6 +66,7 @@ class Wishes(NamedTuple):
             replicas=self.replicas or CLUSTER_DEFAULT,
             follows=self.follow,
             promotes=self.promote,
+            fails_over=self.failover,
             renumbers=self.renumber or self.only_groups,
             insists_on_offsets=self.keep_offsets,
             appends_late=self.append_late,
@@ -75,7 +81,7 @@ async def run(wishes: Wishes) -> int:
     if (
         wishes.from_registry
         and wishes.to_registry
-        and not (wishes.topics or wishes.is_all or wishes.follow or wishes.group)
+        and not (wishes.topics or wishes.is_all or wishes.follow or wishes.failover or wishes.group)
     ):
         return await _copy_only_schemas(wishes, wishes.from_registry, wishes.to_registry)
 
@@ -86,18 +92,46 @@ async def run(wishes: Wishes) -> int:
     if not (wishes.topics or wishes.is_all or wishes.only_groups):
         raise click.UsageError("name the topics to copy, or add --all")
 
-    job = Job(_side("source", "from", "to"), _side("target", "to", "from"), wishes.options, CopyProgress())
+    progress = CopyProgress()
     try:
-        return 0 if await _run_job(job, wishes) else FAILED
+        while (is_good := await _try_to_run(wishes, progress)) is None:
+            continue
     except asyncio.CancelledError:
-        if not job.options.only_checks:
-            job.progress.say(
-                f"interrupted after {counted(job.progress.records.total(), 'record')}. Run it again to go on"
-            )
+        if not (wishes.options.only_checks or wishes.failover):
+            progress.say(f"interrupted after {counted(progress.records.total(), 'record')}. Run it again to go on")
         raise
-    finally:
-        await job.source.close()
-        await job.target.close()
+    return 0 if is_good else FAILED
+
+
+async def _try_to_run(wishes: Wishes, progress: CopyProgress) -> bool | None:
+    """Returns whether all went well, or None if --follow has found a cluster down at its start."""
+    job = Job(_side("source", "from", "to"), _side("target", "to", "from"), wishes.options, progress)
+    selection = Selection(wishes.topics or [ALL], wishes.exclude)
+
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(job.target.close)
+        stack.push_async_callback(job.source.close)
+        try:
+            await job.target.open()
+            if wishes.failover:
+                return await _fail_over(job, selection, wishes)
+
+            transfer = await _connect(job, selection, wishes)
+            if job.options.only_checks:
+                return await check(transfer, only_groups=wishes.only_groups, as_json=wishes.as_json)
+            await transfer.start()
+        except SideFailed as failure:
+            if not (wishes.follow and failure.error.is_retriable):
+                raise
+            progress.state("start", failure.side.name, f"{failure.message}. Trying again")
+            await asyncio.sleep(RECONNECT_S)
+            return None
+
+        if wishes.follow:
+            await _follow(transfer)
+        is_good = await transfer.finish()
+        _show_result(transfer, as_json=wishes.as_json)
+        return is_good
 
 
 def _side(name: str, option: str, other: str) -> Side:
@@ -122,49 +156,23 @@ async def _copy_only_schemas(wishes: Wishes, source_urls: str, target_urls: str)
     return FAILED if progress.differences and not wishes.allow_differences else 0
 
 
-async def _run_job(job: Job, wishes: Wishes) -> bool:
-    selection = Selection(wishes.topics or [ALL], wishes.exclude)
-    await job.target.open()
-    try:
-        return await _transfer(job, selection, wishes)
-    except (SideFailed, UnknownTopic) as failure:
-        if not (wishes.promote and _is_source_gone(job, failure)):
-            raise
-        promoted = await without_source.promote(job, selection, failure, is_confirmed=wishes.yes)
+async def _fail_over(job: Job, selection: Selection, wishes: Wishes) -> bool:
+    addresses = [*job.source.servers] if is_named("from") else []
+    promoted = await failover.fail_over(job, selection, addresses, is_confirmed=wishes.yes)
 
     result = {"promoted": promoted, "notes": list(job.progress.notes)}
-    show_result(wishes.as_json, result, f"promoted {', '.join(promoted)}")
-    return True
+    show_result(wishes.as_json, result, f"promoted {', '.join(promoted)}" if promoted else "all were promoted before")
+    return not job.progress.differences or wishes.allow_differences
 
 
-def _is_source_gone(job: Job, failure: Failed | None) -> bool:
-    is_down = isinstance(failure, SideFailed) and failure.side is job.source and failure.error.is_retriable
-    return is_down or isinstance(failure, UnknownTopic)
-
-
-async def _transfer(job: Job, selection: Selection, wishes: Wishes) -> bool:
+async def _connect(job: Job, selection: Selection, wishes: Wishes) -> Transfer:
     await job.source.open()
     schemas = None if wishes.no_schemas or wishes.only_groups else await _find_schemas(job, wishes)
     if schemas and schemas.copy:
         selection.excluded.append(SCHEMAS_TOPIC)
 
     groups = () if wishes.no_groups else set(wishes.group) or None
-    transfer = Transfer(job, selection, groups, schemas, Access(job, is_copied=wishes.acls))
-    if job.options.only_checks:
-        return await check(transfer, only_groups=wishes.only_groups, as_json=wishes.as_json)
-
-    await transfer.start()
-    for topic in transfer.topics.values():
-        if wishes.promote and topic.trouble and _is_source_gone(job, topic.trouble):
-            raise topic.trouble
-    if wishes.follow:
-        await _follow(transfer)
-
-    is_good = await transfer.finish()
-    if not is_good and (wishes.follow or wishes.promote):
-        job.progress.say("nothing was promoted" if not transfer.promoted else "not all topics were promoted")
-    _show_result(transfer, as_json=wishes.as_json)
-    return is_good
+    return Transfer(job, selection, groups, schemas, Access(job, is_copied=wishes.acls))
 
 
 async def _find_schemas(job: Job, wishes: Wishes) -> registries.Schemas:
@@ -187,17 +195,17 @@ async def _find_schemas(job: Job, wishes: Wishes) -> registries.Schemas:
 
 
 async def _follow(transfer: Transfer) -> None:
-    """Follow until Ctrl-C. One during the first pass, or a second one, stops at once.
+    """Follow until the user confirms a promotion, after Ctrl-C on a terminal. Any other signal only stops the run."""
+    for line in (await transfer.find_orphans()).values():
+        transfer.job.progress.say(line)
 
-    So does any other signal. A lost terminal or a restarted container must not promote the mirrors.
-    """
     stop = asyncio.Event()
     following = Following(transfer)
     running = asyncio.create_task(following.run(stop))
     try:
         await shielded(running)
     except asyncio.CancelledError as cancelled:
-        if not following.has_passed or cancelled.args != (signal.SIGINT,):
+        if not (following.has_passed and cancelled.args == (signal.SIGINT,) and _wants_promotion(transfer)):
             running.cancel()
             await asyncio.wait([running])
             raise
@@ -209,6 +217,17 @@ async def _follow(transfer: Transfer) -> None:
     await transfer.find_topics()
     for topic in transfer.topics.values():
         topic.trouble = None
+
+
+def _wants_promotion(transfer: Transfer) -> bool:
+    if not can_ask():
+        return False
+
+    try:
+        confirm(f"Copy the rest, and promote {counted(len(transfer.topics), 'topic')}?")
+    except click.Abort:
+        return False
+    return True
 
 
 def _show_result(transfer: Transfer, *, as_json: bool) -> None:

@@ -48,6 +48,8 @@ TIMEOUT_MS = 30_000
 FETCH_WAIT_MS = 500
 """The wait of a fetch. The records exist already, but may have to come from another node or an object store."""
 CONFIGS_AT_ONCE = 200
+FEW_OFFSETS = 4
+"""So few offsets are fetched a batch at a time. A full fetch would bring many records behind them."""
 
 _FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
 
@@ -224,7 +226,7 @@ class Side(Admin):
         return int(result.base_offset)
 
     async def delete_before(self, where: TopicPartition, offset: int) -> None:
-        """Make a partition of WalrusMQ begin at an offset, even if it is compacted."""
+        """Make a partition begin at an offset. WalrusMQ does so even if it is compacted."""
         wanted = DeleteRecordsPartition(partition_index=where.partition, offset=offset)
         topic = DeleteRecordsTopic(name=where.topic, partitions=[wanted])
         request = DeleteRecordsRequest(topics=[topic], timeout_ms=TIMEOUT_MS // 3, overrides_policy=True)
@@ -253,7 +255,7 @@ class Side(Admin):
         The batch is None for transaction markers and aborted batches.
         """
         while start < end:
-            batches, aborts = await self._fetch(where, topic_id, start, isolation)
+            batches, aborts = await self._fetch(where, topic_id, start, end, isolation)
             for batch in batches:
                 header = parse_header(batch)
                 if header.base_offset >= end:
@@ -262,10 +264,11 @@ class Side(Admin):
                 start = header.last_offset + 1
 
     async def _fetch(
-        self, where: TopicPartition, topic_id: bytes, offset: int, isolation: int
+        self, where: TopicPartition, topic_id: bytes, offset: int, end: int, isolation: int
     ) -> tuple[list[memoryview], Aborts]:
         """At least one batch. An empty response is retried: it doesn't prove that there are no records."""
-        wanted = FetchPartition(partition=where.partition, fetch_offset=offset, partition_max_bytes=PARTITION_BYTES)
+        max_bytes = PARTITION_BYTES if end - offset > FEW_OFFSETS else 1
+        wanted = FetchPartition(partition=where.partition, fetch_offset=offset, partition_max_bytes=max_bytes)
         request = FetchRequest(
             max_wait_ms=FETCH_WAIT_MS,
             min_bytes=1,

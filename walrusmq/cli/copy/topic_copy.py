@@ -4,16 +4,19 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from enum import Enum
+from dataclasses import replace
 
 from walrusmq.cli.copy import journal, mirrors, modes, settings
+from walrusmq.cli.copy.chains import Chain
 from walrusmq.cli.copy.job import Job
-from walrusmq.cli.copy.journal import Chain, JournalFailed, TakenOver
+from walrusmq.cli.copy.journal import JournalFailed, TakenOver
 from walrusmq.cli.copy.kept_offsets import PlacingCopy
 from walrusmq.cli.copy.modes import Mode
-from walrusmq.cli.copy.partitions import SPOILT, Broken, InUse, PartitionCopy, spoilt
-from walrusmq.cli.copy.sides import for_each
+from walrusmq.cli.copy.partitions import Broken, Diverged, InUse, PartitionCopy, spoilt
+from walrusmq.cli.copy.seams import check_seams
+from walrusmq.cli.copy.sides import SideFailed, for_each
 from walrusmq.cli.copy.starts import follow_starts, reach_starts
+from walrusmq.cli.copy.states import Stage, TopicState
 from walrusmq.cli.copy.topics import RetentionPolicy, TopicPair, check_partitions, create_or_grow_topic
 from walrusmq.cli.copy.way_back import EarlierCopy
 from walrusmq.cli.copy.waypoints import KEPT_OFFSETS, Waypoint
@@ -31,19 +34,9 @@ AT_ONCE = 1_000
 """How many partitions of a topic write to the journal at a time. Their records share a batch."""
 HOLD_S = 30.0
 """With --follow: how long a topic is left to another run after its last sign of life."""
-KEEP_IT = "The target may have the only copy of some records. So keep the topic there, and leave it out with --exclude"
-
-
-class Stage(Enum):
-    """How far a topic has got. The values are shown by --check."""
-
-    NEW = "not copied"
-    COPIED = "copied"
-    PROMOTED = "promoted"
-    IN_USE = "in use"
-    """Other producers have written to it on the target, although it wasn't promoted."""
-    REFLECTED = "from the target"
-    """The source has it from the target, and has no records of its own yet. Only groups are copied."""
+KEEP_IT = "The target may have the only copy of some records, which --verify finds out. --exclude leaves the topic out"
+SPOILT = "spoilt"
+"""0.14.0 stored this as `Waypoint.origin`, for a partition with wrong records."""
 
 
 class TopicCopy:
@@ -53,12 +46,10 @@ class TopicCopy:
         self.name = theirs.name
         self.theirs = theirs
         self.ours = ours
-        self.stage = Stage.NEW
         self.copies: list[PartitionCopy] = []
         self.trouble: Failed | None = None
-        self.foreign = ""
-        """Where the records of other producers begin, in words."""
         self.is_mirror = False
+        """Whether the target was last seen to refuse other producers."""
         self.source_ends: dict[TopicPartition, int] = {}
         """With the records of open transactions, as last seen."""
         self.grown_s = -math.inf
@@ -71,6 +62,9 @@ class TopicCopy:
         """The partitions that need a first waypoint."""
         self._is_planned = self._is_set_up = self._admits_old_records = False
         self._may_turn = True
+        self._is_reflected = False
+        self._foreign = ""
+        """Where --check has found the records of other producers. Other runs store that."""
         self._last_jumps: dict[TopicPartition, tuple[int, int]] = {}
 
     @property
@@ -108,9 +102,23 @@ class TopicCopy:
         return earlier is not None and earlier.turn > max((each.last.turn for each in self.chains.values()), default=-1)
 
     @property
-    def is_promoted(self) -> bool:
-        """Whether this run or another has promoted it."""
-        return self._job.journal.state(self.pair.topic_key).is_promoted
+    def state(self) -> TopicState:
+        """What the journal says. The target must have the topic."""
+        state = self._job.journal.state(self.pair.topic_key)
+        return state.used(self._foreign) if self._foreign else state
+
+    @property
+    def stage(self) -> Stage:
+        """The stored stage, once this run has gone on from the waypoints."""
+        if self._is_reflected:
+            return Stage.REFLECTED
+        return self.state.stage if self.copies else Stage.NEW
+
+    @property
+    def turn(self) -> int:
+        """See `Waypoint.turn`."""
+        earlier = self.earlier
+        return max([earlier.turn + 1 if earlier else 0, *(each.last.turn for each in self.chains.values())])
 
     @property
     def keeps_offsets(self) -> bool:
@@ -126,7 +134,7 @@ class TopicCopy:
     @property
     def is_complete(self) -> bool:
         """Whether another pass would have nothing to copy."""
-        return self.stage is not Stage.COPIED or not self.lag
+        return not (self.stage.is_fed and self.lag)
 
     def update(self, theirs: TopicDescription, ours: TopicDescription | None) -> None:
         """Give the next `attempt` new descriptions. If ids or partitions have changed, the topic is planned again."""
@@ -154,22 +162,24 @@ class TopicCopy:
         except JournalFailed:
             raise
         except Failed as failure:
-            self.trouble = await self._with_advice(failure) if isinstance(failure, Broken) else failure
             self.forget()
+            self.trouble = Broken(failure.fact, self._advice()) if isinstance(failure, Broken) else failure
+            if isinstance(failure, Diverged):
+                await self._store_divergence(failure.fact)
 
-    async def _with_advice(self, broken: Broken) -> Failed:
-        """Advise to start again only if the source still has all that the target has."""
-        chains = self.chains
-        is_safe = False
-        with contextlib.suppress(Failed):
-            starts = await self._job.source.offsets(self.partitions, EARLIEST, READ_COMMITTED)
-            is_safe = not self.foreign and all(
-                not chain.first.turn and starts[TopicPartition(self.name, number)] <= chain.first.source_offset
-                for number, chain in chains.items()
-            )
+    def _advice(self) -> str:
+        can_open = self.chains and self.state.stage is not Stage.PROMOTED
+        return f"{KEEP_IT}, and --failover promotes it as it is" if can_open else KEEP_IT
 
-        advice = "The source has all that was copied, so delete the topic on the target to copy it again"
-        return Failed(f"{broken.message}. {advice if is_safe else KEEP_IT}")
+    async def _store_divergence(self, fact: str) -> None:
+        """Even --check does this."""
+        job = self._job
+        try:
+            await job.journal.create(job.options.replicas)
+            job.journal.claim(self.pair.topic_key)
+            await job.journal.change(self.pair.topic_key, lambda state: state.diverged(fact))
+        except (SideFailed, TakenOver) as failure:
+            job.progress.notify(f"later runs may not know that {self.name} has diverged: {failure.message}")
 
     async def plan(self) -> None:
         """Find out what has to be done, without writing. Raises Failed if the topic can't be copied."""
@@ -184,10 +194,12 @@ class TopicCopy:
 
         self.copies = []
         self._beginnings = {}
-        self.stage = Stage.NEW
+        self._is_reflected = False
         chains = self.chains
         earlier = self.earlier
 
+        if self.ours and self.state.divergence and (self.state.stage is Stage.DIVERGED or self.flows_back):
+            raise Broken(self.state.divergence)
         if earlier and self.flows_back:
             await self._plan_way_back(earlier)
         elif chains:
@@ -203,7 +215,9 @@ class TopicCopy:
     async def _plan_way_back(self, earlier: EarlierCopy) -> None:
         if not (self._may_turn and await earlier.has_ended()):
             self._may_turn = False  # or two runs that follow would turn a topic around at each promotion
-            self.stage = Stage.REFLECTED
+            self._is_reflected = True
+        await self._check_earlier()
+        if self._is_reflected:
             return
 
         assert self.ours is not None
@@ -223,11 +237,14 @@ class TopicCopy:
                 raise spoilt(TopicPartition(self.name, number))
             if chain.last.source != job.source.origin(self.theirs):
                 cause = "was copied from another cluster, or from an earlier topic of that name"
-                raise Failed(f"{self.name} on the target {cause}. {KEEP_IT}")
+                raise Broken(f"{self.name} on the target {cause}")
+
+        if max(chains) >= len(self.partitions):
+            raise Diverged(f"{self.name} on the source has lost partitions that were copied")
 
         self._mode = Mode.of(next(iter(chains.values())).last)
         self.adopt()
-        if self.stage is Stage.COPIED:
+        if self.stage.is_fed:
             await self._plan_beginnings([where for where in self.partitions if where.partition not in chains])
             if self._mode is Mode.PLACED and (obstacle := await modes.find_obstacle(job.source, self._beginnings)):
                 raise Broken(obstacle)
@@ -242,7 +259,28 @@ class TopicCopy:
             else PartitionCopy(job, self.pair, number, earlier.late_producers if earlier else ())
             for number, chain in self.chains.items()
         ]
-        self.stage = Stage.PROMOTED if self.is_promoted else Stage.COPIED
+
+    async def check_seams(self) -> None:
+        """Raise Broken if copied records differ, also those that went the other way."""
+        if self.copies and self.state.divergence:
+            raise Broken(self.state.divergence)
+        if self.copies:
+            await check_seams(self._job, self.pair, self.copies)
+            await self._check_earlier()
+
+    async def _check_earlier(self) -> None:
+        if not (self.ours and self.earlier):
+            return
+
+        other = TopicCopy(self._job.reversed(), self.ours, self.theirs)
+        if other.state.divergence:
+            raise Diverged(f"{self.name} has diverged in the other direction, where {other.state.divergence}")
+
+        other.adopt()
+        if self._is_reflected and other.stage.is_fed:
+            with contextlib.suppress(InUse):  # the copied records end before those
+                await other.find_positions()
+        await check_seams(other._job, other.pair, other.copies)
 
     async def _plan_beginnings(self, partitions: list[TopicPartition]) -> None:
         job = self._job
@@ -263,7 +301,7 @@ class TopicCopy:
     async def set_up(self) -> None:
         """Prepare the target, and take the topic over from earlier runs."""
         await self.plan()
-        if self._is_set_up or self.stage not in (Stage.NEW, Stage.COPIED):
+        if self._is_set_up or not (self.stage is Stage.NEW or self.stage.is_fed):
             return
 
         job = self._job
@@ -284,10 +322,13 @@ class TopicCopy:
 
         await self.take_over(holds=job.options.promotes)
         await self.find_positions()
+        await self.check_seams()
+        if not self.is_mirror:
+            await job.journal.change(key, TopicState.found_open)
         if job.options.follows and not self.is_mirror and await mirrors.close(job, key):
             self.is_mirror = True
             await self._check_target()
-            await job.journal.update(key, is_mirror=True)
+            await job.journal.change(key, TopicState.closed)
         self._is_set_up = True
 
     async def _wait_for_other_run(self) -> None:
@@ -300,13 +341,12 @@ class TopicCopy:
 
     async def _begin(self) -> None:
         job = self._job
-        earlier = self.earlier
         chains = self.chains
-        turn = earlier.turn + 1 if earlier else 0
+        turn = self.turn
         producer_id = await job.target.new_producer_id()
         ends = await job.target.offsets(self._beginnings, LATEST, READ_UNCOMMITTED)
-        if self.is_promoted:  # in an earlier turn
-            await job.journal.update(self.pair.topic_key, is_promoted=False, late_producers=[], late_ends={})
+        if self.flows_back:
+            await job.journal.change(self.pair.topic_key, TopicState.begun)
 
         async def begin(where: TopicPartition) -> None:
             start, planned_end = self._beginnings[where]
@@ -360,19 +400,17 @@ class TopicCopy:
 
     async def hold_lease(self) -> None:
         """Call this before writing for the topic. One that has ended belongs to no run, and has no lease to hold."""
-        if self.stage is Stage.COPIED:
+        if self.stage.is_fed:
             await self._job.journal.hold_lease(self.pair.topic_key)
 
-    async def promote(self, *, has_source: bool = True) -> None:
+    async def promote(self) -> None:
         """End the copy for good, and open the topic for producers."""
-        journal_ = self._job.journal
         if self.stage is not Stage.PROMOTED:
             await for_each(self.copies, lambda copy: copy.finish(), AT_ONCE)
-            await journal_.update(self.pair.topic_key, holder="", is_mirror=False, is_promoted=True)
-            self.stage = Stage.PROMOTED
-            await self.open(has_source=has_source)
+            await self._job.journal.change(self.pair.topic_key, lambda state: replace(state.promoted(), holder=""))
+            await self.open()
         elif await self.is_closed():
-            await self.open(has_source=has_source)
+            await self.open()
 
     async def is_closed(self) -> bool:
         """Whether the target refuses producers."""
@@ -386,7 +424,7 @@ class TopicCopy:
         self.is_mirror = await self.is_closed()
 
         unsure = [copy for copy in self.copies if ends[copy.where] != copy.target_end]
-        if unsure and self.is_mirror and job.journal.state(self.pair.topic_key).is_mirror:
+        if unsure and self.is_mirror and self.state.stage is Stage.MIRROR:
             gaps = await job.target.call(find_gaps(job.target, [self.name]))
             jumped = {where: found[-1][1] for where, found in gaps.items() if found}
             unsure = [
@@ -408,20 +446,21 @@ class TopicCopy:
             with contextlib.suppress(InUse):
                 await copy.check_target()
 
-        self.foreign = in_use.message
-        await self._job.read_each(self.copies, find_end)
-        self.stage = Stage.IN_USE
+        job = self._job
+        await job.read_each(self.copies, find_end)
+        if job.options.only_checks:
+            self._foreign = in_use.message
+            return
 
-        if not self._job.options.only_checks:
-            await self.release()
-            await self._job.journal.update(self.pair.topic_key, is_mirror=False)
-            await self.open(has_source=False)
+        await self.release()
+        await job.journal.change(self.pair.topic_key, lambda state: state.used(in_use.message))
+        await self.open()
 
-    async def open(self, *, has_source: bool = True) -> None:
+    async def open(self) -> None:
         """Let producers write to the target's topic as they do on the source."""
         job = self._job
-        theirs = job.journal.state(self.pair.topic_key).settings or {}
-        if has_source:
+        theirs = self.state.settings or {}
+        if not job.options.fails_over:
             theirs = settings.carried(await job.source.configs(self.name))
 
         await settings.restore_timestamps(job, self.name, theirs)
@@ -467,7 +506,7 @@ class TopicCopy:
     async def catch_up(self, before_writing: Callable[[TopicCopy], Awaitable[None]], *, is_thorough: bool) -> None:
         """Copy what the source has now. Unless it is thorough, it looks at the target only if there are new records."""
         await self.set_up()
-        if self.stage is not Stage.COPIED:
+        if not self.stage.is_fed:
             return
 
         job = self._job
@@ -478,6 +517,7 @@ class TopicCopy:
 
         await job.journal.hold_lease(self.pair.topic_key)
         await self._check_target()
+        await check_seams(job, self.pair, behind)
         placing = [copy for copy in self.copies if isinstance(copy, PlacingCopy)]
         await reach_starts(placing, job)
 
@@ -490,12 +530,6 @@ class TopicCopy:
 
     async def _copy_records(self, copies: Collection[PartitionCopy], ends: Mapping[TopicPartition, int]) -> None:
         job = self._job
-        for copy in copies:
-            if ends[copy.where] < copy.position:
-                latest = (await self.stable_ends())[copy.where]  # a late batch of another run may have moved it on
-                if latest < copy.position:
-                    raise Failed(f"{copy.where} on the source has lost the records from offset {latest} on. {KEEP_IT}")
-
         if not self._admits_old_records:
             await settings.admit_old_records(job, self.name)
             self._admits_old_records = True

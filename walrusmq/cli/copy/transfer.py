@@ -4,17 +4,22 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 
-from walrusmq.cli.copy import journal, late_records, modes, settings
+from walrusmq.cli.copy import journal, late_records, mirrors, modes, settings
 from walrusmq.cli.copy.access import Access
 from walrusmq.cli.copy.groups import Groups
 from walrusmq.cli.copy.inspection import TopicReport, inspect
 from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy.partitions import Broken
 from walrusmq.cli.copy.registries import Schemas
 from walrusmq.cli.copy.selection import Selection
 from walrusmq.cli.copy.sides import SideFailed, for_each
-from walrusmq.cli.copy.topic_copy import Stage, TopicCopy
+from walrusmq.cli.copy.states import Stage, TopicState
+from walrusmq.cli.copy.topic_copy import TopicCopy
+from walrusmq.cli.copy.verification import source_has_all
 from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.findings.wording import printable
 from walrusmq.runtime.text.plurals import counted, first_few
 from walrusmq.runtime.timing import clocks
 
@@ -23,10 +28,7 @@ LAST_PASSES = 3
 QUIET_S = 2.0
 """A topic counts as quiet once it hasn't grown for this long."""
 MAX_NAMED = 10
-
-
-class UnknownTopic(Failed):
-    """The source doesn't have a topic that the user has named."""
+FAILOVER = "--failover opens it for producers"
 
 
 class Transfer:
@@ -54,7 +56,7 @@ class Transfer:
         await job.journal.open()
         await self.open_source_journal()
         await self.find_topics()
-        self._check_selection()
+        await self._check_selection()
 
         await self.on_each(lambda topic: topic.plan())
         if self.schemas is not None and not job.options.only_checks:
@@ -73,10 +75,10 @@ class Transfer:
             if failure.error.is_retriable:
                 raise
 
-    def _check_selection(self) -> None:
+    async def _check_selection(self) -> None:
         source, target = self.job.source, self.job.target
         if missing := [name for name in self._selection.names if name not in self.topics]:
-            raise UnknownTopic(f"the source has no topic {missing[0]}")
+            raise Failed((await self.find_orphans()).get(missing[0]) or f"the source has no topic {missing[0]}")
 
         # Containers from one image may have the same cluster id, so compare the topic ids too.
         ids = [(topic.theirs.topic_id, topic.ours and topic.ours.topic_id) for topic in self.topics.values()]
@@ -84,7 +86,30 @@ class Transfer:
             raise Failed(f"the source and the target are the same cluster, {source.cluster_id}")
 
         if not self.topics and not self.job.options.follows and not self._selection.is_all:
-            raise UnknownTopic(f"no topic of the source matches {', '.join(self._selection.patterns)}")
+            nothing = f"no topic of the source matches {', '.join(self._selection.patterns)}"
+            raise Failed(next(iter((await self.find_orphans()).values()), nothing))
+
+    async def find_orphans(self) -> dict[str, str]:
+        """What to say of each of this source's mirrors whose topic it doesn't have. Other mirrors are only noted."""
+        job = self.job
+        found = {}
+
+        async def look_at(ours: TopicDescription) -> None:
+            chain = job.journal.chains.get((ours.name, ours.topic_id.hex(), 0))
+            is_from_here = chain is not None and chain.last.source.startswith(f"{job.source.cluster_id}/")
+            mirror = await mirrors.find(job, ours.name)
+            if mirror and (is_from_here or mirrors.is_of(mirror, job.source.servers)):
+                found[ours.name] = f"{ours.name} is a mirror of a topic that the source doesn't have: {FAILOVER}"
+            elif mirror:
+                job.progress.notify(f"{ours.name} stays a mirror of {printable(mirror.source)}")
+
+        names = self._selection.names
+        listed = await (
+            job.target.topics() if self._selection.patterns else job.target.topics(*names, hidden_is_missing=True)
+        )
+        chosen = (each for name, each in listed.items() if name in names or self._selection.matches(name))
+        await for_each((each for each in chosen if each.name not in self.topics), look_at)
+        return dict(sorted(found.items()))
 
     async def find_topics(self) -> None:
         """Look for new, changed and deleted topics."""
@@ -96,7 +121,7 @@ class Transfer:
             raise journal.JournalFailed(journal.LOST)
 
         for name in self.topics.keys() - theirs.keys():
-            advice = ". --promote opens it for producers" if self.topics.pop(name).is_mirror else ""
+            advice = f". {FAILOVER}" if self.topics.pop(name).is_mirror else ""
             job.progress.notify(f"{name} was deleted on the source, and stays on the target{advice}")
 
         for name, topic in sorted(theirs.items()):
@@ -147,7 +172,25 @@ class Transfer:
         for topic in self.topics.values():
             if topic.trouble:
                 self.job.progress.fail(topic.trouble.message)
+
+        await self.inspect_target()
+        await self.shorten_journal()
+        has_trouble = any(
+            report.topic not in self.topics or self.topics[report.topic].trouble for report in self.reports
+        )
+        if opens and (has_trouble or not is_good):
+            self.job.progress.say("not all topics were promoted" if self.promoted else "nothing was promoted")
         return self.is_good
+
+    async def shorten_journal(self) -> None:
+        """Do that if it is due. The copy is right without it, so a failure is only reported."""
+        if not self.job.journal.is_long:
+            return
+
+        try:
+            await self.job.journal.shorten(await self.groups.all_on_target())
+        except SideFailed as failure:
+            self.job.progress.state("journal", "long", f"{journal.TOPIC} keeps growing: {failure.message}")
 
     @property
     def is_good(self) -> bool:
@@ -174,7 +217,7 @@ class Transfer:
     async def _copy_last(self, topic: TopicCopy) -> None:
         job = self.job
         await self.catch_up(topic)
-        if topic.stage is Stage.COPIED and (job.options.follows or (job.options.promotes and topic.is_mirror)):
+        if topic.stage.is_fed and (job.options.follows or (job.options.promotes and topic.is_mirror)):
             await settings.follow(job, topic.pair.topic_key, is_new=False)
         if topic.stage in (Stage.PROMOTED, Stage.IN_USE) and job.options.appends_late:
             await self._append_late(topic)
@@ -187,19 +230,20 @@ class Transfer:
             raise Failed(f"{topic.name} has gained partitions on the source since the switch, which can't be appended")
 
         await topic.take_over(holds=True)
-        await job.journal.update(topic.pair.topic_key, is_promoted=True)
-        topic.stage = Stage.PROMOTED
+        await job.journal.change(topic.pair.topic_key, TopicState.promoted)
         await late_records.append(job, topic.pair, topic.copies)
         await topic.release()
 
     async def wait_for_quiet(self) -> None:
         """Wait until a topic that isn't written to can be told from one that is."""
-        watched = (topic.grown_s for topic in self.topics.values() if topic.stage in (Stage.NEW, Stage.COPIED))
+        watched = (
+            topic.grown_s for topic in self.topics.values() if topic.stage in (Stage.NEW, Stage.COPIED, Stage.MIRROR)
+        )
         await asyncio.sleep(max(0.0, max(watched, default=-QUIET_S) + QUIET_S - clocks.steady_s()))
 
     async def _keep_for_now(self, topic: TopicCopy) -> None:
         """After a copy that makes no mirror, producers may come at any time."""
-        if topic.stage is Stage.COPIED and not topic.is_mirror:
+        if topic.stage.is_fed and not topic.is_mirror:
             await topic.open()
 
     async def inspect(self, *, only_groups: bool = False) -> None:
@@ -208,27 +252,59 @@ class Transfer:
         reports = {name: TopicReport(name) for name in self.topics}
 
         async def inspect_topic(topic: TopicCopy) -> None:
-            if topic.stage is Stage.COPIED:
+            if topic.stage.is_fed:
                 await topic.find_positions()
 
         await self.on_each(inspect_topic)
+        await self.on_each(TopicCopy.check_seams)
         if not only_groups:
             await self.on_each(lambda topic: inspect(self.job, topic, reports[topic.name]))
             self.reports = [reports[name] for name in sorted(reports)]
         await self.groups.inspect(self.topics)
 
         for report in self.reports:
-            if trouble := self.topics[report.topic].trouble:
-                report.state = "failed"
-                report.differences.append(trouble.message)
+            if (topic := self.topics[report.topic]).trouble:
+                report.state = Stage.DIVERGED if topic.ours and topic.state.divergence else "failed"
+                report.differences.append(topic.trouble.message)
             for line in report.differences:
                 progress.fail(line)
+            if self.job.options.verifies and isinstance(topic.trouble, Broken):
+                await self._advise(topic)
         for name, group in sorted(self.groups.reports.items()):
             for line in group.differences:
                 progress.fail(f"group {name} isn't up to date: {line}")
 
         if not only_groups:
             await self._inspect_rest()
+
+    async def _advise(self, topic: TopicCopy) -> None:
+        """No other advice deletes a topic. One that producers may write to is never safe."""
+        is_live = topic.earlier or topic.state.foreign or topic.state.stage is Stage.PROMOTED
+        if not await source_has_all(self.job, topic):
+            self.job.progress.notify(f"{topic.name} on the target has records that the source lacks, so keep it")
+        elif not is_live:
+            self.job.progress.notify(
+                f"the source has all records of {topic.name}, so you may delete it on the target, and copy it again"
+            )
+
+    async def inspect_target(self) -> None:
+        """Report the differences that hold up no promotion. A closed mirror would only drop more records."""
+        found = [
+            TopicReport(name, "only on the target", differences=[line])
+            for name, line in (await self.find_orphans()).items()
+        ]
+        self.reports += found
+
+        async def find_dropped(report: TopicReport) -> None:
+            topic = self.topics.get(report.topic)
+            if (topic is None or (topic.copies and not topic.trouble)) and (
+                line := await mirrors.find_dropped(self.job, report.topic)
+            ):
+                report.differences.append(line)
+
+        await for_each(self.reports, find_dropped, len(self.reports))
+        for line in (line for report in self.reports for line in report.differences):
+            self.job.progress.fail(line)
 
     async def _inspect_rest(self) -> None:
         job = self.job
@@ -255,13 +331,13 @@ class Transfer:
         return {where: pair for where, pair in sorted(ends.items()) if pair[0] != pair[1]}
 
     async def _promote(self, topic: TopicCopy) -> None:
-        if topic.stage in (Stage.COPIED, Stage.IN_USE, Stage.PROMOTED):
+        if topic.copies:
             is_new = topic.stage is not Stage.PROMOTED or await topic.is_closed()
             await topic.promote()
             self.promoted += [topic.name] * is_new
 
     async def _let_go(self, topic: TopicCopy) -> None:
-        if topic.stage is Stage.COPIED:
+        if topic.stage.is_fed:
             await topic.release()
 
     def summary(self) -> str:

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from typing import NamedTuple
 
-from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy.chains import SOURCE, TARGET
 from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.client.metadata import TopicPartition
 
@@ -18,7 +18,7 @@ class Translated(NamedTuple):
     problem: str = ""
 
 
-async def translate(job: Job, topic: TopicCopy, places: Collection[Place]) -> dict[Place, Translated]:
+async def translate(topic: TopicCopy, places: Collection[Place]) -> dict[Place, Translated]:
     """An offset is looked up in the copy that was the last to begin before it, whichever its direction."""
     copies = {copy.where.partition: copy for copy in topic.copies}
     earlier = topic.earlier
@@ -28,19 +28,19 @@ async def translate(job: Job, topic: TopicCopy, places: Collection[Place]) -> di
         if number not in earlier_chains or (chain := topic.chain(number)) is None:
             return number in earlier_chains
 
-        own = chain.before(offset, is_back=False).first
-        other = earlier_chains[number].before(offset, is_back=True).first
+        own = chain.before(offset, SOURCE).first
+        other = earlier_chains[number].before(offset, TARGET).first
         if (own.source_offset < offset) != (other.target_offset < offset):
             return other.target_offset < offset
         return (other.turn > own.turn) == (own.source_offset < offset)
 
     old = [place for place in places if is_earlier(*place)]
     back = await earlier.translate(old) if earlier else {}
-    keyed = [(copies[number].key, offset) for number, offset in places if number in copies]
-    forth = await job.journal.translate(keyed, in_any_turn=True)
 
     def translate_one(number: int, offset: int) -> Translated:
         where = TopicPartition(topic.name, number)
+        if topic.ours and topic.state.divergence:
+            return Translated(None, f"{topic.name} has diverged, so its offsets may stand for other records")
         if (number, offset) in back:
             return Translated(back[number, offset])
         if number not in copies and number not in earlier_chains:
@@ -53,6 +53,6 @@ async def translate(job: Job, topic: TopicCopy, places: Collection[Place]) -> di
         copy = copies[number]
         is_ahead = topic.usable(where, offset) > copy.position
         problem = f"it is past the copied records of {where}, so it may read some again" if is_ahead else ""
-        return Translated(min(forth[copy.key, offset], copy.target_end), problem)
+        return Translated(min(copy.chain.before(offset, SOURCE).forth(offset), copy.target_end), problem)
 
     return {place: translate_one(*place) for place in places}

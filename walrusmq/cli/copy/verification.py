@@ -2,81 +2,82 @@
 
 import hashlib
 import math
-from collections.abc import AsyncIterator, Collection
 from contextlib import aclosing
-from typing import NamedTuple
 
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import KEY_OVERHEAD_BYTES, MAX_KEYS_BYTES
-from walrusmq.cli.copy.partitions import PartitionCopy
+from walrusmq.cli.copy.partitions import Diverged, PartitionCopy
+from walrusmq.cli.copy.seams import Stretch
 from walrusmq.cli.copy.sides import Side
 from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.cli.copy.topics import RetentionPolicy
-from walrusmq.client.consumer.isolation import READ_COMMITTED
+from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
-from walrusmq.client.records import Record
 
 DIGEST_BYTES = 16
 
 
-class Span(NamedTuple):
-    """The offsets of one side that hold copied records."""
-
-    side: Side
-    where: TopicPartition
-    topic_id: bytes
-    start: int
-    end: int
-    skipped: Collection[int] = ()
-    """The producers whose records aren't copied."""
-
-    async def records(self, end: int | None = None) -> AsyncIterator[Record]:
-        """Its committed records, or those up to another end."""
-        end = self.end if end is None else end
-        async for header, batch in self.side.batches(self.where, self.topic_id, self.start, end, READ_COMMITTED):
-            if batch is not None and header.producer_id not in self.skipped:
-                for record in self.side.records_in(self.where, batch):
-                    if self.start <= record.offset < end:
-                        yield record
-
-
 async def verify(job: Job, topic: TopicCopy) -> list[str]:
-    """Name the first difference in each partition."""
+    """Raise Diverged at a record that differs. Returns the differences in keys, which the next pass may mend."""
     policies = [await RetentionPolicy.of(side, topic.name) for side in (job.source, job.target)]
     found = []
 
     async def verify_partition(copy: PartitionCopy) -> None:
-        theirs, ours = await _spans(job, topic, copy)
+        theirs, ours = await _copied(job, topic, copy)
         if any(policy.is_compacted for policy in policies):
             async with job.comparing:
                 found.append(await _compare_keys(theirs, ours))
-        else:
-            found.append(await _compare_records(theirs, ours, keeps_offsets=topic.keeps_offsets))
+        elif difference := await _compare_records(theirs, ours, keeps_offsets=topic.keeps_offsets):
+            raise Diverged(difference)
 
     await job.read_each(topic.copies, verify_partition)
     return sorted(filter(None, found))
 
 
-async def _spans(job: Job, topic: TopicCopy, copy: PartitionCopy) -> tuple[Span, Span]:
-    """The copied records that neither side has deleted from its start."""
-    where, key = copy.where, copy.key
-    first = job.journal.chains[key].first
-    their_start = max(first.source_offset, (await job.source.offsets([where], EARLIEST, READ_COMMITTED))[where])
-    our_start = max(first.target_offset, (await job.target.offsets([where], EARLIEST, READ_COMMITTED))[where])
+async def source_has_all(job: Job, topic: TopicCopy) -> bool:
+    """Whether each record of the target's topic is on the source too, in the same partition and order."""
+    assert topic.ours is not None
+    if len(topic.ours.partitions) > len(topic.partitions):
+        return False
 
-    forth = (await job.journal.translate([(key, their_start)]))[key, their_start]
-    back = (await job.journal.translate([(key, our_start)], is_back=True))[key, our_start]
-    skipped = topic.earlier.late_producers if topic.earlier else ()
+    for where in topic.partitions[: len(topic.ours.partitions)]:
+        theirs = await _whole(job.source, where, topic.pair.source_id)
+        ours = await _whole(job.target, where, topic.pair.target_id)
+        if ours.end < (await job.target.offsets([where], LATEST, READ_UNCOMMITTED))[where]:
+            return False
+
+        async with aclosing(theirs.records()) as originals, aclosing(ours.records()) as copies:
+            async for record in copies:
+                async for original in originals:
+                    if original._replace(offset=record.offset) == record:
+                        break
+                else:
+                    return False
+    return True
+
+
+async def _whole(side: Side, where: TopicPartition, topic_id: bytes) -> Stretch:
+    start, end = [(await side.offsets([where], at, READ_COMMITTED))[where] for at in (EARLIEST, LATEST)]
+    return Stretch(side, where, topic_id, start, end)
+
+
+async def _copied(job: Job, topic: TopicCopy, copy: PartitionCopy) -> tuple[Stretch, Stretch]:
+    """The copied records that neither side has deleted from its start."""
+    where, chain = copy.where, copy.chain
+    theirs = await _whole(job.source, where, topic.pair.source_id)
+    ours = await _whole(job.target, where, topic.pair.target_id)
+    their_start = max(chain.first.source_offset, theirs.start)
+    our_start = max(chain.first.target_offset, ours.start)
     return (
-        Span(job.source, where, topic.pair.source_id, max(their_start, back), copy.position, skipped),
-        Span(job.target, where, topic.pair.target_id, max(our_start, forth), copy.target_end),
+        theirs._replace(start=max(their_start, chain.back(our_start)), end=copy.position, skipped=copy.skipped),
+        ours._replace(start=max(our_start, chain.forth(their_start)), end=copy.target_end),
     )
 
 
-async def _compare_records(theirs: Span, ours: Span, *, keeps_offsets: bool) -> str:
+async def _compare_records(theirs: Stretch, ours: Stretch, *, keeps_offsets: bool) -> str:
     copies = ours.records()
-    async with aclosing(copies):  # type: ignore[type-var]
+    async with aclosing(copies):
         async for record in theirs.records():
             if (copied := await anext(copies, None)) is None:
                 return f"{ours.where} on the target lacks the source's record at offset {record.offset}"
@@ -87,7 +88,7 @@ async def _compare_records(theirs: Span, ours: Span, *, keeps_offsets: bool) -> 
     return "" if extra is None else f"{ours.where} on the target has an extra record at offset {extra.offset}"
 
 
-async def _compare_keys(theirs: Span, ours: Span) -> str:
+async def _compare_keys(theirs: Stretch, ours: Stretch) -> str:
     """Compaction removes other records on each side. So compare each key's last record, in parts that fit in memory."""
     most_keys = ours.end - ours.start
     differing = 0
@@ -113,7 +114,7 @@ async def _compare_keys(theirs: Span, ours: Span) -> str:
     )
 
 
-async def _last_records(span: Span, parts: int, part: int) -> dict[bytes, bytes | None] | None:
+async def _last_records(span: Stretch, parts: int, part: int) -> dict[bytes, bytes | None] | None:
     """A digest of each key's last record: empty for a tombstone, and None if that is newer than the copy.
 
     Returns None if the keys don't fit in memory.
@@ -122,7 +123,7 @@ async def _last_records(span: Span, parts: int, part: int) -> dict[bytes, bytes 
     most_keys = math.ceil(MAX_KEYS_BYTES / 2 / (KEY_OVERHEAD_BYTES + 2 * DIGEST_BYTES))
     last: dict[bytes, bytes | None] = {}
 
-    async for record in span.records(end):
+    async for record in span._replace(end=end).records():
         key = _digest(record.key)
         if int.from_bytes(key) % parts == part:
             content = b"" if record.value is None else _digest((record.timestamp, record.value, record.headers))

@@ -3,8 +3,9 @@
 from collections.abc import Iterable, Mapping
 
 from walrusmq.cli.copy import late_records
+from walrusmq.cli.copy.chains import TARGET, Chain
 from walrusmq.cli.copy.job import Job
-from walrusmq.cli.copy.journal import Chain
+from walrusmq.cli.copy.states import Stage
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
@@ -44,12 +45,12 @@ class EarlierCopy:
     async def has_ended(self) -> bool:
         """Whether the source's topic has become the one that producers write to."""
         state = self._job.source_journal.state(self._key)
-        if state.holder or state.is_mirror or any(chain.last.room for chain in self.chains.values()):
+        if state.holder or state.stage is Stage.MIRROR or any(chain.last.room for chain in self.chains.values()):
             return False
 
         starts = self.starts()
         ends = await self._job.source.offsets(starts, LATEST, READ_UNCOMMITTED)
-        return state.is_promoted or any(ends[where] > start for where, start in starts.items())
+        return state.stage is Stage.PROMOTED or any(ends[where] > start for where, start in starts.items())
 
     def starts(self) -> dict[TopicPartition, int]:
         """Where the source's own records begin."""
@@ -84,13 +85,9 @@ class EarlierCopy:
         """The target's offsets for the source's partitions and offsets. It leaves out those that this copy lacks."""
         await self._job.source_journal.catch_up()
         chains = self.chains
-
-        def is_known(number: int, offset: int) -> bool:
-            last = chains[number].before(offset, is_back=True).last
-            return last.room > 0 or offset <= last.target_offset
-
-        known = [
-            ((*self._key, number), offset) for number, offset in places if number in chains and is_known(number, offset)
-        ]
-        found = await self._job.source_journal.translate(known, is_back=True, in_any_turn=True)
-        return {(key[2], offset): translated for (key, offset), translated in found.items()}
+        found = {}
+        for number, offset in places:
+            chain = chains[number].before(offset, TARGET)
+            if chain.last.room > 0 or offset <= chain.last.target_offset:
+                found[number, offset] = chain.back(offset)
+        return found

@@ -104,7 +104,8 @@ class Waypoint:
             raise ValueError("not a waypoint")
         return waypoint
 
-    def _runs(self) -> Iterator[range]:
+    def runs(self) -> Iterator[range]:
+        """The planned source offsets."""
         offset = self.source_offset
         for skipped, taken in zip(self.steps[::2], (*self.steps[1::2], MAX_RECORDS), strict=True):
             start = offset + skipped
@@ -117,7 +118,7 @@ class Waypoint:
             return []
 
         offsets: list[int] = []
-        for run in self._runs():
+        for run in self.runs():
             offsets += run[first : first + count - len(offsets)]
             first = max(0, first - len(run))
         return offsets
@@ -138,7 +139,7 @@ class Waypoint:
         """How many of the planned records come before a source offset."""
         if self.is_repair:
             return self.room
-        return sum(min(max(source_offset - run.start, 0), len(run)) for run in self._runs())
+        return sum(min(max(source_offset - run.start, 0), len(run)) for run in self.runs())
 
     def covers(self, written: int, offsets: list[int]) -> bool:
         """Whether ``offsets`` are the next source offsets in this plan. Without gaps, it covers many batches."""
