@@ -2,6 +2,7 @@
 
 import pytest
 from support.processes.copying import SMALL
+from support.waiting import eventually
 
 from walrusmq.blocking import Admin
 from walrusmq.cli import main
@@ -68,3 +69,56 @@ def test_rules_and_quotas_are_counted_or_copied_and_users_are_named(copy):
 
         assert copy(source, target, "t", "--acls")[0] == 0
         assert (ours.list_acls(), ours.list_quotas()) == (theirs.list_acls(), theirs.list_quotas())
+
+
+def rules_of(broker):
+    with Admin(broker.bootstrap_servers) as admin:
+        return set(admin.list_acls())
+
+
+class TestFollowing:
+    @pytest.fixture
+    def source(self):
+        with Broker(authorizer="standard", allow_everyone_if_no_acl_found="true", **SMALL) as broker:
+            yield broker
+
+    @pytest.fixture
+    def target(self):
+        with Broker(authorizer="standard", super_users="User:ANONYMOUS", **SMALL) as broker:
+            yield broker
+
+    @pytest.mark.slow
+    def test_only_a_copied_rule_of_a_mirror_is_removed(self, source, target, copier):
+        for topic in ("t1", "t2", "promoted"):
+            source.send(topic, "a")
+        own = Acl.allow("own", "Read", topic="t1")
+        going = [Acl.allow("shop", "Read", topic="t1"), Acl.allow("shop", "Read", topic="t", prefixed=True)]
+        staying = [Acl.allow("shop", "Read", topic=name) for name in ("promoted", "unknown", "*")]
+        staying += [Acl.allow("shop", "Read", group="t1"), own]
+        ours = Acl.allow("ANONYMOUS", "All", topic="*"), Acl.allow("ANONYMOUS", "All", group="*")
+
+        with Admin(source.bootstrap_servers) as admin, Admin(target.bootstrap_servers) as other:
+            admin.create_acls([*ours, *going, *staying])
+            other.create_acls([own])
+            follower = copier.follow("--all", "--acls")
+            eventually(lambda: rules_of(target) == rules_of(source))
+            assert copier("promoted", "--promote")[0] == 0
+            admin.delete_acls([*going, *staying])
+
+        follower.says("the target keeps")
+        eventually(lambda: rules_of(target).isdisjoint(going))
+        assert rules_of(target) == {*ours, *staying}
+
+    @pytest.mark.slow
+    def test_rules_that_can_no_longer_be_read_stay(self, source, target, copier):
+        source.send("t", "a")
+        rule = Acl.allow("ANONYMOUS", "All", topic="t")
+        with Admin(source.bootstrap_servers) as admin:
+            admin.create_acls([rule])
+            follower = copier.follow("t", "--acls")
+            eventually(lambda: rules_of(target) == {rule})
+            admin.create_acls([Acl.allow("admin", "All", cluster=True)])
+
+        follower.says("the source's ACLs can't be read")
+        follower.interrupt()
+        assert rules_of(target) == {rule}

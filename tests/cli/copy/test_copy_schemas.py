@@ -2,20 +2,27 @@
 
 import asyncio
 import json
+from uuid import UUID
 
 import pytest
 from support.external.planned_registry import planned_registry
 
+from walrusmq.blocking import Producer
 from walrusmq.cli import main
-from walrusmq.cli.copy import journal
+from walrusmq.cli.copy import journal, registries
 from walrusmq.cli.copy.schemas import RegistrySide
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.registry.registry import SchemaRegistry, quoted
+from walrusmq.schemas.framing import KEY_HEADER, VALUE_HEADER, frame
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.medium
 
 EVERYTHING = "/schemas?deleted=true&subjectPrefix=:*:"
+UNLISTED = (
+    "a registry can't list aliases, or the settings of subjects without versions. So these are copied only for the "
+    "subjects TOPIC-key and TOPIC-value: set any others yourself"
+)
 
 
 @pytest.fixture
@@ -90,10 +97,10 @@ def test_a_registry_arrives_with_its_ids_and_a_second_run_brings_what_is_new(sou
     result = json.loads(said.splitlines()[-1])
     assert (result["schemas"], result["records"]) == (5, {"a": 1})
     assert state(target) == state(source)
-    assert copy() == (0, "copied 0 schema versions\n")
+    assert copy() == (0, f"{UNLISTED}\ncopied 0 schema versions\n")
     ask(source, "DELETE", "/subjects/a-value/versions/2")
     highest = register(source, "a-value", "message New {}")
-    assert copy() == (0, "copied 1 schema version\n")
+    assert copy() == (0, f"{UNLISTED}\ncopied 1 schema version\n")
     assert state(target) == state(source)
     assert register(target, "b-value", "message Later {}") > highest
 
@@ -257,3 +264,150 @@ def test_following_brings_a_schema_before_its_record_and_stops_only_the_topic_th
     follower.says("a isn't copied, since id 3 is version 2 of a-value on the source")
     target.wait_for_records("b", 2)
     assert target.records("a") == []
+
+
+def subjects(broker):
+    return ask(broker, "GET", "/subjects?deleted=true&subjectPrefix=:*:")
+
+
+def level(broker, subject=""):
+    return ask(broker, "GET", f"/config/{subject}".rstrip("/"))["compatibilityLevel"]
+
+
+@pytest.mark.parametrize("by_rest", [True, False])
+def test_a_named_topic_brings_only_its_own_subjects_and_overwrites_no_setting(source, target, copy, by_rest):
+    for broker in (source, target):
+        for name in ("A", "Payments", "Retired"):
+            register(broker, f"{name.lower()}-value", f"message {name} {{}}")
+        for path in ("/config", "/config/payments-value", "/config/a-value"):
+            ask(broker, "PUT", path, {"compatibility": "FULL" if broker is target else "NONE"})
+    for path in ("/subjects/retired-value", "/subjects/retired-value?permanent=true"):
+        ask(target, "DELETE", path)
+
+    ask(source, "DELETE", "/subjects/payments-value")
+    register(source, "a-eu-value", "message Europe {}")
+    register(source, "port", "message Port {}")
+    references = [{"name": "port.proto", "subject": "port", "version": 1}]
+    register(source, "a-key", 'import "port.proto"; message Key { Port port = 1; }', references=references)
+    ask(source, "PUT", "/config/a-key", {"compatibility": "FORWARD"})
+    source.send("a", frame(1, b"\0"))
+
+    code, said = copy("a", by_rest=by_rest)
+    assert code == 0, said
+    assert ask(target, "GET", "/subjects") == subjects(target) == ["a-key", "a-value", "payments-value", "port"]
+    assert [level(target, each) for each in ("", "payments-value", "a-value", "a-key")] == [*["FULL"] * 3, "FORWARD"]
+    assert "keeps its own settings at /config/a-value" in said
+    assert UNLISTED in said
+
+
+@pytest.mark.parametrize("place", ["key", "value", KEY_HEADER, VALUE_HEADER, "guid"])
+def test_a_schema_is_found_wherever_any_record_names_it(source, target, copy, monkeypatch, place):
+    monkeypatch.setattr(registries, "LOOK_BACK_OFFSETS", 1)
+    register(source, "unused", "message Unused {}")
+    named = frame(register(source, "sea.Tide", "message Tide {}"), b"\0")
+    guid = UUID(ask(source, "GET", "/subjects/sea.Tide/versions/1")["guid"])
+    header = (VALUE_HEADER, b"\1" + guid.bytes + b"\0") if place == "guid" else (place, named)
+    record = {place: named} if place in ("key", "value") else {"headers": [header]}
+
+    source.create_topic("a", partitions=2)
+    with Producer(source.bootstrap_servers) as producer:
+        for fields in ({}, record, {}, {}):
+            producer.send("a", **{"key": "plain", "value": "plain", **fields}, partition=1)
+
+    assert copy("a")[0] == 0
+    assert subjects(target) == ["sea.Tide"]
+
+
+def test_another_topics_subject_gets_only_the_version_that_a_record_names(source, target, copy):
+    for broker in (source, target):
+        register(broker, "b-value", "message B {}")
+    needed = register(source, "b-value", "message B { int32 a = 1; }")
+    register(source, "b-value", "message B { int32 a = 1; int32 b = 2; }")
+    ask(source, "PUT", "/config/b-value", {"compatibility": "NONE"})
+    ask(source, "DELETE", "/subjects/b-value/versions/1")
+    for number in (1, needed):
+        source.send("letters", frame(number, b"\0"))
+
+    assert copy("letters")[0] == 0
+    assert ask(target, "GET", "/subjects/b-value/versions") == [1, 2]
+    assert level(target, "b-value?defaultToGlobal=true") == "BACKWARD"
+
+
+def test_a_clash_in_a_subject_that_no_record_names_stops_nothing(source, target, copy):
+    register(source, "b-value", "message Ebb {}")
+    register(target, "other", "message Flood {}")
+    register(source, "a-value", "message Neap {}")
+    source.send("a", "x")
+    assert copy("a")[0] == 0
+
+    source.send("a", "x", key=frame(1, b"\0"))
+    code, said = copy("a")
+    assert (code, "id 1 is version 1 of b-value on the source, but another schema" in said) == (1, True)
+    assert len(target.records("a")) == 1
+
+
+def test_of_copied_records_the_newest_are_searched_and_verify_searches_all(source, target, copy, monkeypatch):
+    monkeypatch.setattr(registries, "LOOK_BACK_OFFSETS", 1)
+    for name in ("Old", "New"):
+        source.send("a", frame(register(source, name, f"message {name} {{}}"), b"\0"))
+    assert copy("a", "--no-schemas", by_rest=False)[0] == 0
+
+    code, said = copy("a")
+    assert (code, "--verify searches all" in said, subjects(target)) == (0, True, ["New"])
+    code, said = copy("a", "--verify")
+    assert (code, "lacks version 1 of Old" in said) == (1, True)
+
+
+def test_plain_data_that_looks_like_an_unknown_id_is_no_difference(source, target, copy, monkeypatch):
+    monkeypatch.setattr(registries, "MAX_UNKNOWN_IDS", 2)
+    named = frame(register(source, "sea.Tide", "message Tide {}"), b"\0")
+    for number in range(10):
+        source.send("a", named if number == 1 else "x", key=(number + 7 << 24).to_bytes(8))
+    assert (copy("a")[0], subjects(target)) == (0, ["sea.Tide"])
+
+
+def test_a_schema_that_the_source_has_but_does_not_list_is_a_difference(source, target, copy, monkeypatch):
+    async def hidden(side):
+        return set()
+
+    source.send("a", frame(register(source, "sea.Tide", "message Tide {}"), b"\0"))
+    monkeypatch.setattr(RegistrySide, "subjects", hidden)
+    code, said = copy("a")
+    assert (code, "the records name schema 1, which the source's registry doesn't list" in said) == (1, True)
+
+
+@pytest.mark.parametrize(("has_schema", "times"), [(True, 1), (False, 0)])
+def test_it_says_when_records_name_schemas_and_no_registry_is_found(source, copy, monkeypatch, has_schema, times):
+    async def none(side, urls):
+        return None
+
+    monkeypatch.setattr(registries, "find", none)
+    source.send("a", "x")
+    source.send("a", "x", key=frame(1, b"\0") if has_schema else "k")
+    code, said = copy("a", by_rest=False)
+    assert (code, said.count("seem to use schemas")) == (0, times)
+
+
+@pytest.mark.slow
+def test_following_a_named_topic_brings_what_its_new_records_name_and_its_changed_settings(source, target, copier):
+    schema_id = register(source, "sea.Tide", "message Tide {}")
+    register(source, "a-value", "message A {}")
+    ask(source, "PUT", "/config/a-value", {"compatibility": "NONE"})
+    assert subjects(target) == []
+    source.send("a", "x")
+    follower = copier.follow("a")
+    assert subjects(target) == ["a-value"]
+
+    ask(source, "PUT", "/config/a-value", {"compatibility": "FULL"})
+    source.send("a", frame(schema_id, b"\0"))
+    target.wait_for_records("a", 2)
+    assert (subjects(target), level(target, "a-value")) == (["a-value", "sea.Tide"], "FULL")
+    follower.kill()
+
+
+def test_a_target_without_a_registry_is_a_difference_if_any_record_names_a_schema(source, copy, monkeypatch):
+    monkeypatch.setattr(registries, "LOOK_BACK_OFFSETS", 1)
+    for value in ("x", frame(register(source, "sea.Tide", "message Tide {}"), b"\0"), "y", "z"):
+        source.send("a", value)
+    code, said = copy("a", by_rest=False)  # a test broker's registry starts at its first use
+    assert (code, "the target names no registry" in said) == (1, True)

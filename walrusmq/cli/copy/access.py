@@ -3,9 +3,10 @@
 from collections.abc import Awaitable, Collection
 
 from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy.mirrors import mirror_of
 from walrusmq.cli.copy.sides import Side, SideFailed
 from walrusmq.client.access import Quota
-from walrusmq.protocol.acls import Acl
+from walrusmq.protocol.acls import Acl, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted, first_few
 
@@ -19,11 +20,13 @@ class Access:
     def __init__(self, job: Job, *, is_copied: bool) -> None:
         self._job = job
         self._is_copied = is_copied
-        self._shared: set[Acl] = set()
-        """The source's rules at the last `copy`."""
+        self._seen: set[Acl] = set()
+        """The source's rules when they were last read."""
+        self._created: set[Acl] = set()
+        """The rules that this run has created on the target."""
 
-    async def _ask[T](self, side: Side, request: Awaitable[Collection[T]], what: str) -> Collection[T]:
-        """A cluster without that feature has none."""
+    async def _ask[T](self, side: Side, request: Awaitable[Collection[T]], what: str) -> Collection[T] | None:
+        """None if they can't be read, or the cluster lacks that feature."""
         try:
             return await side.call(request)
         except SideFailed as failure:
@@ -33,56 +36,79 @@ class Access:
                 line = f"the {side.name}'s {what} can't be read by this user, so they aren't compared"
                 is_needed = self._is_copied and what != "users"
                 (self._job.progress.fail if is_needed else self._job.progress.notify)(line)
-            return ()
+            return None
 
-    async def _missing(self) -> tuple[set[Acl], list[Acl], list[Quota]]:
-        """The source's rules, and the rules and quotas that the target lacks. A quota of its own counts as present."""
+    async def _rules(self) -> tuple[Collection[Acl] | None, Collection[Acl] | None]:
+        """The source's rules, and the target's if the source has any."""
         source, target = self._job.source, self._job.target
-        rules = set(await self._ask(source, source.list_acls(), "ACLs"))
-        quotas = await self._ask(source, source.list_quotas(), "quotas")
+        theirs = await self._ask(source, source.list_acls(), "ACLs")
+        return theirs, await self._ask(target, target.list_acls(), "ACLs") if theirs else ()
 
-        present_rules = await self._ask(target, target.list_acls(), "ACLs") if rules else ()
-        present = (
-            {quota[:2]: quota.limits for quota in await self._ask(target, target.list_quotas(), "quotas")}
-            if quotas
-            else {}
-        )
+    async def _missing_quotas(self) -> list[Quota]:
+        """The quotas that the target lacks. One of its own counts as present."""
+        source, target = self._job.source, self._job.target
+        quotas = await self._ask(source, source.list_quotas(), "quotas") or ()
+        ours = await self._ask(target, target.list_quotas(), "quotas") if quotas else ()
+        present = {quota[:2]: quota.limits for quota in ours or ()}
 
         missing = []
         for quota in quotas:
             if limits := {key: limit for key, limit in quota.limits.items() if key not in present.get(quota[:2], {})}:
                 missing.append(quota._replace(limits=limits))
-        return rules, sorted(rules.difference(present_rules)), missing
+        return missing
 
     async def copy(self) -> None:
-        """Add what the target lacks, and remove the rules that the source has removed during this run."""
+        """Add what the target lacks, and follow the source's removals of rules."""
         target = self._job.target
         if not self._is_copied:
             return
 
-        rules, missing_rules, missing_quotas = await self._missing()
-        if missing_rules:
-            await self._change(target.create_acls(missing_rules))
-        if removed := self._shared - rules:
-            await self._change(target.delete_acls(removed))
-        self._shared = rules
+        theirs, ours = await self._rules()
+        if theirs is not None and ours is not None:
+            if (missing := set(theirs).difference(ours)) and await self._change(target.create_acls(sorted(missing))):
+                self._created |= missing
+            if removed := self._seen.difference(theirs):
+                await self._remove(removed)
+            self._seen = set(theirs)
 
-        for quota in missing_quotas:
+        for quota in await self._missing_quotas():
             for key, limit in quota.limits.items():
                 await self._change(target.alter_quotas({key: limit}, user=quota.user, client_id=quota.client_id))
 
-    async def _change(self, request: Awaitable[object]) -> None:
+    async def _remove(self, rules: set[Acl]) -> None:
+        """Remove the rules that this run has created, and that cover only mirrors. Others may be in use there."""
+        job = self._job
+        topics = await job.target.topics()
+        due = set()
+        for rule in rules & self._created:
+            covered = [name for name in topics if rule.resource_type is ResourceType.TOPIC and rule.covers(name)]
+            if covered and all([await mirror_of(job, name) for name in covered]):
+                due.add(rule)
+
+        if due and not await self._change(job.target.delete_acls(due)):
+            due = set()
+        self._created -= rules
+        if kept := rules - due:
+            about = first_few(sorted({f"{rule.principal} on {rule.name}" for rule in kept}), MAX_NAMED)
+            job.progress.notify(f"the target keeps {counted(len(kept), 'ACL')} that the source has removed: {about}")
+
+    async def _change(self, request: Awaitable[object]) -> bool:
+        """Returns whether the target has accepted it."""
         try:
             await self._job.target.call(request)
         except SideFailed as failure:
             if failure.error.is_retriable:
                 raise
             self._job.progress.notify(failure.message)  # `inspect` finds what is missing
+            return False
+        return True
 
     async def inspect(self) -> None:
         """Say what the target lacks."""
         job = self._job
-        rules, missing_rules, missing_quotas = await self._missing()
+        theirs, ours = await self._rules()
+        rules = set(theirs or ())
+        missing_rules, missing_quotas = rules.difference(ours or ()), await self._missing_quotas()
 
         if missing_rules or missing_quotas:
             amounts = f"{counted(len(missing_rules), 'ACL')} and {counted(len(missing_quotas), 'quota')}"
@@ -92,9 +118,9 @@ class Access:
                 job.progress.notify(f"the target lacks {amounts} of the source: --acls copies them")
 
         users = {rule.principal.removeprefix("User:") for rule in rules if rule.principal.startswith("User:")} - NOBODY
-        users.update(await self._ask(job.source, job.source.list_users(), "users"))
+        users.update(await self._ask(job.source, job.source.list_users(), "users") or ())
         if users and (
-            missing := sorted(users.difference(await self._ask(job.target, job.target.list_users(), "users")))
+            missing := sorted(users.difference(await self._ask(job.target, job.target.list_users(), "users") or ()))
         ):
             job.progress.notify(
                 f"passwords can't be copied. Create these users on the target with `walrusmq users add NAME`, unless "

@@ -40,7 +40,7 @@ async def deleted_keys(
         parts, part = pending.pop()
         live: set[bytes] = set()
         size_bytes = 0
-        async for key, has_value in _keys(target, where, topic.target_id, start):
+        async for key, has_value in read_keys(target, where, topic.target_id, start):
             if not has_value:
                 live.discard(key)
             elif key not in live and _hash_part(key, parts) == part:
@@ -54,7 +54,7 @@ async def deleted_keys(
                 size_bytes = sum(len(kept) + KEY_OVERHEAD_BYTES for kept in live)
 
         if live:
-            async for key, _ in _keys(source, where, topic.source_id, 0):
+            async for key, _ in read_keys(source, where, topic.source_id, 0):
                 live.discard(key)
             yield sorted(live)
 
@@ -63,7 +63,9 @@ def _hash_part(key: bytes, parts: int) -> int:
     return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest()) % parts if parts > 1 else 0
 
 
-async def _keys(side: Side, where: TopicPartition, topic_id: bytes, position: int) -> AsyncIterator[tuple[bytes, bool]]:
+async def read_keys(
+    side: Side, where: TopicPartition, topic_id: bytes, position: int
+) -> AsyncIterator[tuple[bytes, bool]]:
     """The key of each record from an offset on, and whether it has a value."""
     catch_ups = 0
     while catch_ups <= MAX_CATCH_UPS:

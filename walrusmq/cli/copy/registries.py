@@ -3,133 +3,188 @@
 import asyncio
 import math
 from collections.abc import Mapping
+from functools import partial
+from http import HTTPStatus
 
 from walrusmq.cli.connecting.registries import own_registry, side_registry
 from walrusmq.cli.copy.job import Job
-from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, RegistrySide, SchemaCopy
-from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, Named, RegistrySide, SchemaCopy, SourceRegistry
+from walrusmq.cli.copy.sides import Side, SideFailed, for_each
 from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.consumer.isolation import READ_COMMITTED
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
-from walrusmq.client.registry.registry import RegistryError
+from walrusmq.client.records import Record
+from walrusmq.client.registry.registry import RegistryError, SchemaRegistry
 from walrusmq.runtime.timing import clocks
+from walrusmq.schemas.framing import unframe
 
 RECHECK_S = 60.0
 """With --follow: how often all subjects are compared. In between, only the next id is asked for."""
-FRAME_BYTES = 5
-"""A record with a schema begins with a zero, and the schema's id."""
+LOOK_BACK_OFFSETS = 1_000
+"""How many of a partition's other records are searched for schemas, besides those that this run copies."""
+MAX_UNKNOWN_IDS = 100
+"""Plain data can look like an id. Of a topic's ids that the source doesn't list, only the lowest are remembered."""
 NO_SCHEMAS = "If your clients keep their registry, add --no-schemas"
 
 type Topics = Mapping[str, TopicCopy]
 
 
-async def find(side: Side, urls: str | None) -> RegistrySide | None:
+async def find(side: Side, urls: str | None) -> SchemaRegistry | None:
     """The registry at these URLs, or else the cluster's own."""
     try:
         with side.blamed():
-            client = await own_registry(side.servers, side.option) if urls is None else side_registry(side.option, urls)
+            return await own_registry(side.servers, side.option) if urls is None else side_registry(side.option, urls)
     except (RegistryError, SideFailed) as error:
         raise Failed(
             f"the {side.name}'s registry: {error}. Name it with --{side.option}-registry. {NO_SCHEMAS}"
         ) from None
-    return None if client is None else RegistrySide(side.name, client)
 
 
 class Schemas:
-    """Copies the whole registry, if the user has named the source's, or once a topic turns out to use it."""
+    """Copies the schemas that the topics need, or with ``is_whole`` the whole registry."""
 
-    def __init__(self, job: Job, source: RegistrySide | None, target: RegistrySide | None, *, is_asked: bool) -> None:
-        self.copy = SchemaCopy(source, target) if source and target else None
-        self.is_needed = is_asked
+    def __init__(
+        self, job: Job, source: SchemaRegistry | None, target: SchemaRegistry | None, *, is_asked: bool, is_whole: bool
+    ) -> None:
         self._job = job
-        self._source = source
-        self._target = target
+        self._source = SourceRegistry(source) if source else None
+        self._has_target = target is not None
+        self.copy: SchemaCopy | None = None
+        if self._source and target:
+            self.copy = SchemaCopy(self._source, RegistrySide("target", target), is_whole=is_whole)
+        self._is_whole = is_whole and self.copy is not None
+        self.is_needed = is_asked or self._is_whole
+
         self._lock = asyncio.Lock()
         self._checked_s = self._compared_s = -math.inf
-        self._plain: set[str] = set()
-        """The topics whose first records have no schema."""
+        self._named: dict[str, set[int | str]] = {}
+        """The ids and GUIDs that each topic's records name."""
+        self._searched: dict[tuple[bytes, TopicPartition], int] = {}
+        """The offset up to which each partition has been searched, by its topic's id too."""
+
+    def _named_by(self, topics: Topics) -> Named:
+        return {name: frozenset(self._named.get(name, ())) for name in topics}
+
+    async def search(self, topic: TopicCopy) -> None:
+        """Find the schemas that a topic's records name, from where its copy or the last search has got to."""
+        if self._is_whole:
+            return
+
+        job, topic_id = self._job, topic.theirs.topic_id
+        starts = await job.source.offsets(topic.partitions, EARLIEST, READ_COMMITTED)
+        ends = await job.source.offsets(topic.partitions, LATEST, READ_COMMITTED)
+        has_schemas = self._source is not None and bool(self._source.versions)
+        is_copied = has_schemas and not job.options.only_checks
+        reached = {copy.where: copy.position for copy in topic.copies} if is_copied else ends
+
+        async def search_partition(where: TopicPartition) -> None:
+            first = 0 if job.options.verifies else reached.get(where, 0) - LOOK_BACK_OFFSETS
+            start = max(starts[where], self._searched.get((topic_id, where), first))
+            if first > starts[where] and (topic_id, where) not in self._searched and (has_schemas or not self._source):
+                job.progress.notify("older records weren't searched for schemas: --verify searches all")
+
+            async for _, batch in job.source.batches(where, topic_id, start, ends[where], READ_COMMITTED):
+                for record in () if batch is None else job.source.records_in(where, batch):
+                    if record.offset >= start:
+                        self._note(topic.name, record)
+            self._searched[topic_id, where] = max(start, ends[where])
+
+        await job.read_each(ends, search_partition)
+
+    def _note(self, topic: str, record: Record) -> None:
+        for data, is_key in ((record.key, True), (record.value, False)):
+            if (framed := unframe(data or b"", record.headers, is_key=is_key)) and framed.schema:
+                name = framed.schema if isinstance(framed.schema, int) else str(framed.schema)
+                if name not in (named := self._named.setdefault(topic, set())):
+                    named.add(name)
+                    named.difference_update(self._unknown(named)[MAX_UNKNOWN_IDS:])
+                    if self._source and name in self._source.holders:
+                        self._compared_s = -math.inf
+
+    def _unknown(self, named: set[int | str]) -> list[int | str]:
+        """Those that the source hasn't listed. GUIDs and low ids come first, since they are least likely chance."""
+        unknown = [name for name in named if not (self._source and name in self._source.holders)]
+        return sorted(unknown, key=lambda name: name if isinstance(name, int) else 0)
 
     async def keep_up(self, topics: Topics, *, is_thorough: bool = False) -> None:
         """Copy the schemas that the source has now. A failure is only printed, since `inspect` finds it again."""
         asked_s = clocks.steady_s()
         async with self._lock:
-            if self.copy is None or (self._checked_s > asked_s and not is_thorough):
+            if not (self._source and self.copy) or (self._checked_s > asked_s and not is_thorough):
                 return
 
             self._checked_s = clocks.steady_s()
             try:
-                await self._keep_up(self.copy, topics, is_thorough or self._checked_s - self._compared_s > RECHECK_S)
+                if is_thorough or self._checked_s - self._compared_s > RECHECK_S or await self._source.has_news():
+                    self._compared_s = clocks.steady_s()
+                    await self._source.look()
+                    if self._are_used(topics):
+                        await self.copy.run(self._named_by(topics), despite_clashes=self._job.options.follows)
             except Failed as failure:
                 self._job.progress.state(self, failure.message)
             else:
                 self._job.progress.state(self, "")
 
-    async def _keep_up(self, copy: SchemaCopy, topics: Topics, is_due: bool) -> None:
-        if is_due or await copy.has_news():
-            self._compared_s = clocks.steady_s()
-            if await self._are_used(topics):
-                await copy.run(topics, despite_clashes=self._job.options.follows)
-            else:
-                await copy.look_at_source()
+    async def bring(self, topic: TopicCopy, topics: Topics) -> None:
+        """Copy the schemas that a topic's next records need."""
+        if self._source is not None:
+            await self.search(topic)
+            await self.keep_up(topics)
 
     async def look_for_clashes(self, topics: Topics) -> None:
-        """Prepare `check`, without writing."""
-        if self.copy is not None and await self._are_used(topics):
-            await self.copy.compare_ids()
+        """Prepare `check`, without writing. Topics whose copy has begun are searched once their positions are known."""
+        if self._source is not None:
+            await self._source.look()
+            new = [topic for topic in topics.values() if not (topic.copies or topic.trouble)]
+            await for_each(new, lambda topic: topic.attempt(partial(self.search, topic)))
+            if self.copy is not None and self._are_used(topics):
+                await self.copy.compare_ids(self._named_by(topics))
 
     def check(self, topic: str, topics: Topics) -> None:
         """Raise Failed if a topic's records could be read with another schema on the target."""
-        for subject, clash in self.copy.clashes.items() if self.copy else ():
-            owners = [name for name in topics if subject.startswith(f"{name}-")]
+        if self.copy is None:
+            return
+        for subject, clash in self.copy.clashes.items():
+            owners = {name for name in topics if self._is_whole and subject.startswith(f"{name}-")}
+            owners.update(self.copy.users.get(subject, ()))
             if topic in owners or not owners or not self._job.options.follows:
                 raise Failed(f"{topic} isn't copied, since {clash}")
 
-    async def _are_used(self, topics: Topics) -> bool:
-        if not self.is_needed:
-            subjects = await self._source.subjects() if self._source else None
-            if subjects is None or subjects:
-                is_named = any(subject.startswith(f"{name}-") for subject in subjects or () for name in topics)
-                self.is_needed = is_named or any([await self._is_framed(topic) for topic in topics.values()])
-        return self.is_needed
-
-    async def _is_framed(self, topic: TopicCopy) -> bool:
-        """Whether a topic's first record may name a schema, as dead letters do without a subject of their own."""
-        source = self._job.source
-        if topic.name in self._plain:
-            return False
-
-        starts = await source.offsets(topic.partitions, EARLIEST, READ_COMMITTED)
-        ends = await source.offsets(topic.partitions, LATEST, READ_COMMITTED)
-        for where, start in starts.items():
-            async for _, batch in source.batches(where, topic.theirs.topic_id, start, ends[where], READ_COMMITTED):
-                for record in () if batch is None else source.records_in(where, batch):
-                    value = record.value or b""
-                    if len(value) >= FRAME_BYTES and not value[0] and any(value[1:FRAME_BYTES]):
-                        return True
-                    self._plain.add(topic.name)
-                    return False
-        return False
+    def _are_used(self, topics: Topics) -> bool:
+        are_used = self._is_whole or (self._source is not None and self._source.is_used_by(self._named_by(topics)))
+        self.is_needed |= are_used
+        return are_used
 
     async def inspect(self, topics: Topics) -> None:
         """Report each difference."""
-        job = self._job
+        if self.copy is None and SCHEMAS_TOPIC in topics:
+            return
         try:
-            for line in await self._find_differences(topics):
-                job.progress.fail(line)
+            await self._inspect(topics)
         except Failed as failure:
-            job.progress.fail(failure.message)
+            self._job.progress.fail(failure.message)
 
-    async def _find_differences(self, topics: Topics) -> list[str]:
-        if self.copy is not None:
-            return await self.copy.compare(topics) if await self._are_used(topics) else []
-        if SCHEMAS_TOPIC in topics:
-            return []
+    async def _inspect(self, topics: Topics) -> None:
+        progress = self._job.progress
+        if self._source is not None:
+            await self._source.look()
+        await for_each([topic for topic in topics.values() if not topic.trouble], self.search)
+        unknown = self._unknown(set().union(*self._named_by(topics).values()))
 
-        if self._source is not None and await self._are_used(topics):
-            return [f"the records use schemas, and the target names no registry: add --to-registry. {NO_SCHEMAS}"]
-        if self._source is None and self._target is not None and await self._are_used(topics):
-            return [
-                f"the records seem to use schemas, and the source names no registry: add --from-registry. {NO_SCHEMAS}"
-            ]
-        return []
+        if self._source is None:
+            if unknown:
+                line = "the records seem to use schemas, and the source names no registry to this user"
+                (progress.fail if self._has_target else progress.notify)(f"{line}: add --from-registry. {NO_SCHEMAS}")
+            return
+
+        for name in unknown[:MAX_UNKNOWN_IDS]:
+            path = f"/schemas/{'ids' if isinstance(name, int) else 'guids'}/{name}"
+            if await self._source.ask("GET", path, unless=(HTTPStatus.NOT_FOUND,)) is not None:
+                progress.fail(f"the records name schema {name}, which the source's registry doesn't list for this user")
+
+        if self._are_used(topics) and self.copy is not None:
+            await self.copy.compare(self._named_by(topics), progress)
+        elif self._are_used(topics):
+            progress.fail(f"the records use schemas, and the target names no registry: add --to-registry. {NO_SCHEMAS}")

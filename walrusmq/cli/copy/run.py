@@ -15,7 +15,7 @@ from walrusmq.cli.copy.check import check
 from walrusmq.cli.copy.following import Following
 from walrusmq.cli.copy.job import Job, Options
 from walrusmq.cli.copy.progress import CopyProgress
-from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, RegistrySide, SchemaCopy
+from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, RegistrySide, SchemaCopy, SourceRegistry
 from walrusmq.cli.copy.selection import ALL, Selection
 from walrusmq.cli.copy.sides import Side, SideFailed, with_flags_of
 from walrusmq.cli.copy.transfer import Transfer, UnknownTopic
@@ -110,14 +110,15 @@ def _side(name: str, option: str, other: str) -> Side:
 
 
 async def _copy_only_schemas(wishes: Wishes, source_urls: str, target_urls: str) -> int:
-    source = RegistrySide("source", side_registry("from", source_urls))
-    schemas = SchemaCopy(source, RegistrySide("target", side_registry("to", target_urls)))
+    source = SourceRegistry(side_registry("from", source_urls))
+    schemas = SchemaCopy(source, RegistrySide("target", side_registry("to", target_urls)), is_whole=True)
     if not wishes.options.only_checks:
-        await schemas.run(())
+        await source.look()
+        await schemas.run({})
 
     progress = CopyProgress()
-    for line in await schemas.compare(()):
-        progress.fail(line)
+    await source.look()
+    await schemas.compare({}, progress)
     show_result(wishes.as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
     return FAILED if progress.differences and not wishes.allow_differences else 0
 
@@ -182,8 +183,8 @@ async def _find_schemas(job: Job, wishes: Wishes) -> registries.Schemas:
             f"the target's registry uses {SCHEMAS_TOPIC} itself: copy the source's with --from-registry instead"
         )
 
-    is_asked = bool(wishes.from_registry or wishes.to_registry) or (wishes.is_all and None not in (source, target))
-    return registries.Schemas(job, source, target, is_asked=is_asked)
+    is_asked = bool(wishes.from_registry or wishes.to_registry)
+    return registries.Schemas(job, source, target, is_asked=is_asked, is_whole=wishes.is_all)
 
 
 async def _follow(transfer: Transfer) -> None:

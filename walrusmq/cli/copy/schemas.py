@@ -1,12 +1,13 @@
 """Copies a schema registry over its REST API. Ids and versions are preserved, since records and schemas use them."""
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import for_each
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, quoted
@@ -23,6 +24,10 @@ schema be imported.
 MAX_SUBJECTS = 1_000_000
 _CONTENT = ("schema", "schemaType", "references", "metadata", "ruleSet")
 _WAY_OUT = "use an empty registry, or add --no-schemas if your clients keep theirs"
+UNLISTED = (
+    "a registry can't list aliases, or the settings of subjects without versions. So these are copied only for the "
+    "subjects TOPIC-key and TOPIC-value: set any others yourself"
+)
 
 
 class Place(NamedTuple):
@@ -51,6 +56,8 @@ class Entry:
 
 
 type Listing = dict[Place, Entry]
+type Named = Mapping[str, Collection[int | str]]
+"""For each topic, the ids and GUIDs that its records name."""
 
 
 class RegistrySide:
@@ -118,10 +125,46 @@ class RegistrySide:
         return listing
 
 
+class SourceRegistry(RegistrySide):
+    """The source's registry, with what it had at the last `look`."""
+
+    def __init__(self, client: SchemaRegistry) -> None:
+        super().__init__("source", client)
+        self.versions: Listing = {}
+        self.holders: dict[int | str, list[Place]] = {}
+        """The versions that each id and GUID stands for."""
+        self._contexts: dict[str, set[str]] = {}
+        self._next_id = 1
+
+    async def look(self) -> None:
+        """List all versions."""
+        self.versions = await self.listing()
+        self._next_id = 1 + max((entry.id for place, entry in self.versions.items() if not place.context), default=0)
+        self.holders, self._contexts = {}, {}
+        for place, entry in self.versions.items():
+            self._contexts.setdefault(place.subject.removeprefix(place.context), set()).add(place.context)
+            for name in (entry.id, entry.guid) if entry.guid else (entry.id,):
+                self.holders.setdefault(name, []).append(place)
+
+    async def has_news(self) -> bool:
+        """Whether it has given out its next id since the last look."""
+        unknown = (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN)
+        return await self.ask("GET", f"/schemas/ids/{self._next_id}", unless=unknown) is not None
+
+    def subjects_of(self, topic: str) -> list[str]:
+        """The subjects that are named after a topic, in any context."""
+        return [context + name for name in _usual_subjects(topic) for context in self._contexts.get(name, ())]
+
+    def is_used_by(self, topics: Named) -> bool:
+        """Whether a subject is named after one of these topics, or their records name one of its schemas."""
+        return any(self.subjects_of(topic) or self.holders.keys() & named for topic, named in topics.items())
+
+
 def _is_a_version(answer: dict[str, Any]) -> bool:
     references = answer.get("references") or []
     return (
         isinstance(answer.get("id"), int)
+        and isinstance(answer.get("guid") or "", str)
         and isinstance(answer.get("schema"), str)
         and isinstance(references, list)
         and all(
@@ -134,18 +177,25 @@ def _is_a_version(answer: dict[str, Any]) -> bool:
 
 
 class SchemaCopy:
-    """Imports the source's schemas into the target. It keeps no state, so it can be repeated after an interruption.
+    """Imports the source's schemas into the target. It stores nothing, so it can be repeated after an interruption.
 
+    Unless ``is_whole``, it takes only what some topics need, and overwrites no setting of the target.
     A subject *clashes* if one of its ids or versions means something else on the target.
     """
 
-    def __init__(self, source: RegistrySide, target: RegistrySide) -> None:
+    def __init__(self, source: SourceRegistry, target: RegistrySide, *, is_whole: bool) -> None:
         self.clashes: dict[str, str] = {}
         """The subjects that were left out, and why."""
+        self.users: dict[str, set[str]] = {}
+        """For each subject, the topics that need it."""
         self._source = source
         self._target = target
+        self._is_whole = is_whole
+        self._own: set[str] = set()
+        """The subjects that are copied with their deletions and settings. Of others, only missing versions are."""
+        self._shared_configs: dict[str, dict[str, Any]] = {}
+        """The source's settings when they were last carried over, by path."""
         self._imported: set[Place] = set()
-        self._next_id = 1
 
     @property
     def copied(self) -> int:
@@ -156,27 +206,58 @@ class SchemaCopy:
         """What this run has copied."""
         return f"copied {counted(self.copied, 'schema version')}"
 
-    async def has_news(self) -> bool:
-        """Whether the source has given out its next id since the last look."""
-        unknown = (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN)
-        return await self._source.ask("GET", f"/schemas/ids/{self._next_id}", unless=unknown) is not None
-
-    async def look_at_source(self) -> Listing:
-        """The source's versions."""
-        theirs = await self._source.listing()
-        self._next_id = 1 + max((entry.id for place, entry in theirs.items() if not place.context), default=0)
-        return theirs
-
-    async def compare_ids(self) -> tuple[Listing, Listing]:
-        """The source's versions without the subjects that clash, and the target's."""
-        theirs = await self.look_at_source()
+    async def compare_ids(self, topics: Named) -> tuple[Listing, Listing]:
+        """The source's versions that are to be copied, without the subjects that clash, and all of the target's."""
         ours = await self._target.listing()
+        theirs = await self._choose(topics, ours)
         self.clashes = await self._find_clashes(theirs, ours)
         return {place: entry for place, entry in theirs.items() if place.subject not in self.clashes}, ours
 
-    async def run(self, topics: Collection[str], *, despite_clashes: bool = False) -> None:
+    async def _choose(self, topics: Named, ours: Listing) -> Listing:
+        """The topics' own subjects, the versions that their records name, and all that those refer to."""
+        theirs, holders = self._source.versions, self._source.holders
+        versions: dict[str, list[Place]] = {}
+        for place in theirs:
+            versions.setdefault(place.subject, []).append(place)
+
+        usual = {topic: self._source.subjects_of(topic) for topic in topics}
+        self._own.update(versions if self._is_whole else (), *usual.values())
+        present = {place.subject for place in ours}
+        alike = {(place.context, entry.id, entry.guid): entry.content for place, entry in ours.items()}
+
+        def is_there(place: Place) -> bool:
+            entry = theirs[place]
+            return alike.get((place.context, entry.id, entry.guid)) == entry.content
+
+        def rank(place: Place) -> tuple[object, ...]:
+            return place.context, place.subject not in self._own, place not in ours, theirs[place].is_deleted, place
+
+        chosen = set(theirs) if self._is_whole else set()
+        self.users = {}
+        for topic, named in topics.items():
+            pending = [place for subject in usual[topic] for place in versions[subject]]
+            pending += [min(holders[each], key=rank) for each in named if each in holders]
+            pending = [place for place in pending if place.subject in self._own or not is_there(place)]
+            for subject in () if self._is_whole else _usual_subjects(topic):
+                config = await self._source.get(f"/config/{quoted(subject)}", dict, may_lack=True)
+                pending += versions.get(str(config.get("alias")), ())
+
+            seen = set()
+            while pending:
+                if (place := pending.pop()) in theirs and place not in seen:
+                    seen.add(place)
+                    pending += _references(place, theirs[place])
+                    users = self.users.setdefault(place.subject, set())
+                    if topic not in users and (place.subject in self._own or place.subject not in present):
+                        self._own.add(place.subject)
+                        pending += versions[place.subject]
+                    users.add(topic)
+            chosen |= seen
+        return {place: theirs[place] for place in chosen}
+
+    async def run(self, topics: Named, *, despite_clashes: bool = False) -> None:
         """Bring the target up to date."""
-        theirs, ours = await self.compare_ids()
+        theirs, ours = await self.compare_ids(topics)
         if self.clashes and not despite_clashes:
             return
 
@@ -188,6 +269,7 @@ class SchemaCopy:
         for _ in range(MAX_ROUNDS):
             missing = _find_missing_versions(order, theirs, ours)
             deleted = [at for at in reversed(order) if theirs[at].is_deleted and at in ours and not ours[at].is_deleted]
+            deleted = [place for place in deleted if place.subject in self._own or place in self._imported]
             if not (missing or deleted):
                 break
 
@@ -196,28 +278,35 @@ class SchemaCopy:
             await self._import(missing, theirs)
             ours = await self._target.listing()
 
-        is_shared = any(place.subject not in subjects for place in ours)
-        for path, config in (await self._find_other_configs(subjects, topics)).items():
-            if path != GLOBAL_CONFIG or not is_shared:
+        is_shared = not self._is_whole or any(place.subject not in subjects for place in ours)
+        for path, (config, _) in (await self._find_other_configs(subjects, topics)).items():
+            if config and (path != GLOBAL_CONFIG or not is_shared):
+                self._shared_configs.setdefault(path, {}).update(config)
                 level = config.pop("compatibilityLevel", None)
                 await self._target.ask("PUT", path, {**config, "compatibility": level} if level else config)
 
-    async def compare(self, topics: Collection[str]) -> list[str]:
-        """Name each difference, without writing."""
-        theirs, ours = await self.compare_ids()
+    async def compare(self, topics: Named, progress: CopyProgress) -> None:
+        """Report each difference, without writing."""
+        theirs, ours = await self.compare_ids(topics)
         order = _in_order(theirs)
+        for clash in self.clashes.values():
+            progress.fail(clash)
         if self.clashes:
-            return list(dict.fromkeys(self.clashes.values()))
+            return
 
-        found = [f"the target's registry lacks {place}" for place in _find_missing_versions(order, theirs, ours)]
-
+        for place in _find_missing_versions(order, theirs, ours):
+            progress.fail(f"the target's registry lacks {place}")
         for place in order:
-            if place in ours and ours[place].is_deleted != theirs[place].is_deleted:
-                found.append(f"{place} is deleted only on the {'target' if ours[place].is_deleted else 'source'}")
+            if place in ours and place.subject in self._own and ours[place].is_deleted != theirs[place].is_deleted:
+                progress.fail(f"{place} is deleted only on the {'target' if ours[place].is_deleted else 'source'}")
 
-        for path, config in (await self._find_other_configs({place.subject for place in theirs}, topics)).items():
-            found.append(f"the target's registry has other settings at {path} than the source's {json.dumps(config)}")
-        return found
+        for path, (due, kept) in (await self._find_other_configs({place.subject for place in theirs}, topics)).items():
+            if due:
+                progress.fail(f"the target's registry has other settings at {path} than the source's {json.dumps(due)}")
+            if kept:
+                progress.notify(f"the target's registry keeps its own settings at {path}, not {json.dumps(kept)}")
+        if theirs:
+            progress.notify(UNLISTED)
 
     async def _find_clashes(self, theirs: Listing, ours: Listing) -> dict[str, str]:
         holders = {(place.context, entry.id): place for place, entry in ours.items()}
@@ -274,19 +363,29 @@ class SchemaCopy:
         if (await self._target.get(path, dict, may_lack=True)).get("mode") == "IMPORT":
             await self._target.ask("DELETE", path, unless=(HTTPStatus.NOT_FOUND,))
 
-    async def _find_other_configs(self, subjects: set[str], topics: Collection[str]) -> dict[str, dict[str, Any]]:
-        """The source's settings that the target lacks, by path. An alias has no versions, so no listing has it."""
-        usual = {f"{topic}-{part}" for topic in topics for part in ("key", "value")} - self.clashes.keys()
+    async def _find_other_configs(
+        self, subjects: set[str], topics: Collection[str]
+    ) -> dict[str, tuple[dict[str, Any], dict[str, Any]]]:
+        """By path, the source's settings that the target lacks: those that it is to get, and those that it isn't."""
+        usual = {subject for topic in topics for subject in _usual_subjects(topic)} - self.clashes.keys()
         found = {}
 
         async def compare(path: str) -> None:
             theirs = await self._source.get(path, dict, may_lack=True)
             ours = await self._target.get(path, dict, may_lack=True) if theirs else {}
-            if any((value or None) != (ours.get(key) or None) for key, value in theirs.items()):
-                found[path] = theirs
+            other = {key: value for key, value in theirs.items() if (value or None) != (ours.get(key) or None)}
+            shared = self._shared_configs.get(path, {})
+            stated = {key for key in other if path == GLOBAL_CONFIG or ours.get(key) not in (None, shared.get(key))}
+            kept = {} if self._is_whole else {key: other.pop(key) for key in sorted(stated)}
+            found[path] = other, kept
 
-        await for_each([GLOBAL_CONFIG, *(f"/config/{quoted(subject)}" for subject in subjects | usual)], compare)
+        paths = [f"/config/{quoted(subject)}" for subject in subjects & self._own | usual]
+        await for_each([GLOBAL_CONFIG, *paths], compare)
         return dict(sorted(found.items()))
+
+
+def _usual_subjects(topic: str) -> tuple[str, str]:
+    return f"{topic}-key", f"{topic}-value"
 
 
 def _find_missing_versions(order: list[Place], theirs: Listing, ours: Listing) -> list[Place]:

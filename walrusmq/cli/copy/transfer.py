@@ -122,7 +122,7 @@ class Transfer:
 
     async def _bring_schemas(self, topic: TopicCopy) -> None:
         if self.schemas is not None:
-            await self.schemas.keep_up(dict(self.topics))
+            await self.schemas.bring(topic, dict(self.topics))
             await self._check_schemas(topic)
 
     async def _check_schemas(self, topic: TopicCopy) -> None:
@@ -174,6 +174,7 @@ class Transfer:
     async def _copy_last(self, topic: TopicCopy) -> None:
         job = self.job
         await self.catch_up(topic)
+        await self._bring_schemas(topic)  # an earlier run may have copied records without theirs
         if topic.stage is Stage.COPIED and (job.options.follows or (job.options.promotes and topic.is_mirror)):
             await settings.follow(job, topic.pair.topic_key, is_new=False)
         if topic.stage in (Stage.PROMOTED, Stage.IN_USE) and job.options.appends_late:
@@ -182,7 +183,6 @@ class Transfer:
 
     async def _append_late(self, topic: TopicCopy) -> None:
         job = self.job
-        await self._bring_schemas(topic)
         if len(topic.copies) < len(topic.partitions):
             raise Failed(f"{topic.name} has gained partitions on the source since the switch, which can't be appended")
 
