@@ -106,6 +106,15 @@ QUEUE_FAILURES = Metric(
 DEAD_LETTERS_WAITING = Metric(
     "walrus_dead_letters_waiting", Kind.GAUGE, "Dead letters that `walrusmq redrive` has yet to send back.", ("topic",)
 )
+MIRROR_UNFED = Metric(
+    "walrus_mirror_unfed",
+    Kind.GAUGE,
+    "For each mirror, whether `walrusmq copy` has stopped feeding it: 1 or 0.",
+    ("topic",),
+)
+MIRROR_FED_AGE = Metric(
+    "walrus_mirror_fed_age_seconds", Kind.GAUGE, "The time since a mirror was last known to be fed.", ("topic",)
+)
 GROUP_MEMBERS = Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group.", ("consumergroup",))
 GROUP_GENERATION = Metric(
     "walrus_consumergroup_generation",

@@ -17,7 +17,7 @@ from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.shares.outcomes import Outcomes
 from walrusmq.findings.applications import Remark, _as_remark_if_routine, behind
 from walrusmq.findings.lags import Lag
-from walrusmq.findings.mirrors import about_mirrors
+from walrusmq.findings.mirrors import find_unfed
 from walrusmq.protocol.messages.describe_groups import Rebalance
 from walrusmq.protocol.mirrors import Mirror
 from walrusmq.protocol.records.compression import Codec, CodecMissing
@@ -130,11 +130,11 @@ def test_the_lag_of_a_nightly_job_is_routine_until_it_misses_a_night(hours, is_r
     assert isinstance(_as_remark_if_routine(behind(lag), [lag]), Remark) == is_routine
 
 
-@pytest.mark.parametrize(("minutes", "said"), [(9, "producers wait for orders"), (11, "nothing feeds orders")])
-def test_a_mirror_counts_as_unfed_after_ten_minutes(minutes, said):
-    (finding,) = about_mirrors({"orders": Mirror("kafka:9092", 0, 0)}, minutes * 60_000)
+@pytest.mark.parametrize(("count", "seconds", "unfed"), [(1, 89, 0), (150, 91, 150), (1000, 259, 0), (1000, 261, 1000)])
+def test_a_mirror_counts_as_unfed_a_minute_after_its_report_was_due(count, seconds, unfed):
+    mirrors = {f"t{number}": Mirror("kafka:9092", 0, 0) for number in range(count)}
 
-    assert said in str(finding)
+    assert len(find_unfed(mirrors, seconds * 1000)) == unfed
 
 
 def test_a_queues_failures_stop_counting_after_five_minutes():

@@ -6,6 +6,7 @@ slice at a time.
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.lag import OffsetSample, partition_lag, readings
+from walrusmq.broker.activity.mirror_states import find_mirrors
 from walrusmq.broker.activity.waiting_letters import count_waiting_letters
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
@@ -54,7 +55,7 @@ class KafkaMetrics:
         self._room = dict.fromkeys(("partitions", "group_partitions"), settings.metrics_partitions)
         self._left_out = dict.fromkeys(self._room, 0)
 
-    async def render(self, slicer: TimeSlicer) -> bytes:
+    async def render(self, slicer: TimeSlicer, now_ms: int) -> bytes:
         """The page, in Prometheus' text format."""
         self._add(kafka_names.CLUSTER_INFO, f'cluster_id="{escape_label(self._cluster_id)}"', 1)
 
@@ -67,6 +68,7 @@ class KafkaMetrics:
                 )
 
         await slicer.run(self._add_all())
+        await slicer.run(self._add_mirrors(now_ms))
 
         self._left_out["groups"] = sum(reported.groups_left_out for reported in self._activity.nodes.values())
         self._left_out["running_groups"] = sum(
@@ -113,6 +115,12 @@ class KafkaMetrics:
         for name, count in (yield from count_waiting_letters(self._image, self._activity)).items():
             if self._sees(name):
                 self._add(kafka_names.DEAD_LETTERS_WAITING, f'topic="{name}"', count)
+            yield
+
+    def _add_mirrors(self, now_ms: int) -> Steps[None]:
+        for name, state in (yield from find_mirrors(self._image, self._access, now_ms)).items():
+            self._add(kafka_names.MIRROR_UNFED, f'topic="{name}"', int(not state.is_fed))
+            self._add(kafka_names.MIRROR_FED_AGE, f'topic="{name}"', state.age_ms / 1000)
             yield
 
     def _add(self, metric: Metric, labels: str, value: object) -> None:

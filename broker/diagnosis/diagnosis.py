@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.activity.mirror_states import find_mirrors
 from walrusmq.broker.activity.waiting_letters import count_waiting_letters
 from walrusmq.broker.diagnosis.backlogs import Backlogs
 from walrusmq.broker.handlers.cluster_view.client_reports import client_report
@@ -22,7 +23,6 @@ from walrusmq.findings.trends import Outlook
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
-from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.disk.disk_space import DiskSpace
 
 
@@ -89,12 +89,10 @@ class Diagnosis:
         return waiting_letters(seen)
 
     async def _of_mirrors(self) -> list[Finding]:
-        mirrors = {
-            topic.name: mirror
-            async for topic in self._node.slicer.each(list(self._node.image.topics.values()))
-            if (mirror := Mirror.of(topic.configs)) and self._access.sees(topic.name)
-        }
-        return about_mirrors(mirrors, self._node.clock.now_ms())
+        now_ms = self._node.clock.now_ms()
+        states = await self._node.slicer.run(find_mirrors(self._node.image, self._access, now_ms))
+        unfed = {name for name, state in states.items() if not state.is_fed}
+        return about_mirrors({name: state.mirror for name, state in states.items()}, unfed, now_ms)
 
     async def of_group(self, group: str, lags: Sequence[Lag]) -> Outlook:
         """Judge one group, given its lags."""

@@ -13,6 +13,7 @@ from typing import Any
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.lag import LagWatch, readings
+from walrusmq.broker.activity.mirror_states import find_mirrors
 from walrusmq.broker.cluster.registration import advertised_addresses, client_address, command_address
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -93,6 +94,9 @@ class LivePicture:
         self._activity = activity
         self._lag = lag
         self._lags: list[Lag] = []
+        self._clock = node.clock
+        self._mirrors: dict[str, bool] = {}
+        """Whether each mirror is fed."""
 
         self.viewers = 0
         self._number = 0
@@ -188,6 +192,10 @@ class LivePicture:
         if tick % TICKS_PER_LAG == 0:
             self._lags = await self._lag.measure(self._activity)
             await self._findings.check_applications(self._lags)
+
+        if tick % TICKS_PER_LAG == 0 or self._is_outdated:
+            mirrors = await self._slicer.run(find_mirrors(self._image, self._access, self._clock.now_ms()))
+            self._mirrors = {name: state.is_fed for name, state in mirrors.items()}
 
         await self._judge()
         groups = await self._changed_groups()
@@ -299,6 +307,7 @@ class LivePicture:
             ],
             "problems": [_line(finding) for finding in findings if finding.verdict is Verdict.BAD],
             "warnings": [_line(finding) for finding in findings if finding.verdict is Verdict.WARNING],
+            "mirrors": list(self._mirrors.items()),
             "isFailingOver": self._health.is_failing_over,
             "unstored": roughly(unstored_ms / 1000) if unstored_ms > 0 and self._sees() else "",
             "away": [node.id for node in self._health.reachable().nodes.values() if not node.is_live],

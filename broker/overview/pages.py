@@ -199,7 +199,7 @@ class OverviewPages:
             metrics = KafkaMetrics(
                 node.me.cluster_id, self._image, self._scraped, lags, node.settings, node.led.log_config, access
             )
-            return HttpResponse(200, await metrics.render(node.slicer), CONTENT_TYPE)
+            return HttpResponse(200, await metrics.render(node.slicer, node.clock.now_ms()), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
         is_local = may_read(request) and is_own_name(request.host, self._image)  # a proxy needn't add a header

@@ -374,6 +374,19 @@ def topics() -> str:
                 "decbytes",
             ),
         ],
+        [
+            graph(
+                "Mirrors: time since they were fed",
+                "`walrusmq copy --follow` reports twice a minute, or less often if it has many mirrors.",
+                {"{{topic}}": top(of("walrus_mirror_fed_age_seconds", CLUSTER, TOPIC))},
+                "s",
+            ),
+            graph(
+                "Mirrors that aren't fed",
+                "Look at what `walrusmq copy --follow` says, or start it again.",
+                {"mirrors": total("walrus_mirror_unfed", CLUSTER, TOPIC)},
+            ),
+        ],
     )
 
 

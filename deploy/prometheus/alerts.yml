@@ -268,6 +268,16 @@ groups:
           summary: "Dead letters wait in {{ $labels.topic }}."
           description: "Their headers say what failed. Once that is fixed, `walrusmq redrive {{ $labels.topic }}` sends them back."
 
+      # The metric has waited already. One alert counts all mirrors, since one command feeds them.
+      - alert: WalrusMirrorNotFed
+        expr: |
+          count by (job) (max by (job, topic) (walrus_mirror_unfed) == 1)
+          or ignoring (alertname, severity) alert:walrus_held{alertname="WalrusMirrorNotFed"}
+        labels: {severity: warning}
+        annotations:
+          summary: "Nothing feeds {{ or $value `some` }} of the mirrors."
+          description: "`walrusmq doctor` names them. Look at what `walrusmq copy --follow` says, or start it again if it has ended."
+
       - alert: WalrusGroupsWithoutMetrics
         expr: |
           walrus_metrics_left_out{kind="running_groups"} > 0

@@ -342,3 +342,21 @@ tests:
           - {labels: '{alertname="WalrusDamagedCopies"}', value: 1}
           - {labels: '{alertname="WalrusDiskRefusesWrites"}', value: 1}
       - {expr: ALERTS, eval_time: 62m, exp_samples: []}
+
+  # A copy stops. One of its mirrors is promoted, and then the others are fed again.
+  - interval: 1m
+    input_series:
+      - *nodes_job
+      - *cluster_job
+      - {series: 'walrus_mirror_unfed{job="walrusmq-cluster", topic="orders"}', values: "0 0 1 1 0"}
+      - {series: 'walrus_mirror_unfed{job="walrusmq-cluster", topic="payments"}', values: "0 0 1 stale"}
+    alert_rule_test:
+      - {alertname: WalrusMirrorNotFed, eval_time: 1m, exp_alerts: []}
+      - alertname: WalrusMirrorNotFed
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: walrusmq-cluster}
+            exp_annotations:
+              summary: "Nothing feeds 2 of the mirrors."
+              description: "`walrusmq doctor` names them. Look at what `walrusmq copy --follow` says, or start it again if it has ended."
+      - {alertname: WalrusMirrorNotFed, eval_time: 4m, exp_alerts: []}

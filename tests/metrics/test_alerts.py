@@ -59,6 +59,7 @@ SICK_CLUSTER = {
     f'walrus_consumergroup_unknown_lag_partitions{{{CLUSTER}, consumergroup="billing"}}': (1, 0),
     f'walrus_share_failures_in_a_row{{{CLUSTER}, consumergroup="workers"}}': (10, 0),
     f'walrus_dead_letters_waiting{{{CLUSTER}, topic="dlq.orders"}}': (1, 0),
+    f'walrus_mirror_unfed{{{CLUSTER}, topic="orders"}}': (1, 0),
     f"walrus_transaction_open_seconds{{{CLUSTER}}}": (600, 0),
 }
 SICK = SICK_CLUSTER | {f"{name}{{{ONE}}}": values for name, values in SICK_NODE.items()}

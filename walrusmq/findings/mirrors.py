@@ -1,16 +1,36 @@
 """Describes the mirrors of ``walrusmq copy``, and notices those that it no longer feeds."""
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Collection, Mapping
 
 from walrusmq.findings.finding import Finding, Remark, Verdict, warning
 from walrusmq.findings.wording import printable, roughly
 from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.text.plurals import counted, first_few
 
-UNFED_MS = 600_000
-MAX_NAMED = 5
+FEEDING_S = 30.0
+FEEDING_S_PER_MIRROR = 0.2
+"""How often the copy says that a mirror is fed. That changes the metadata, so many mirrors take longer."""
+OVERDUE_S = 60.0
+"""A mirror isn't fed if that is this late. It outlasts a failover, and the restart of a copy."""
+MAX_NAMED = 20
 MAX_SOURCES = 5
 PROMOTE = "`walrusmq copy TOPIC --promote`, with the same --from and --to, opens a topic for producers"
+
+
+def feeding_interval_s(mirrors: int) -> float:
+    """The time between two reports about a mirror, if its source has this many."""
+    return max(FEEDING_S, FEEDING_S_PER_MIRROR * mirrors)
+
+
+def find_unfed(mirrors: Mapping[str, Mirror], now_ms: int) -> set[str]:
+    """Those of a cluster's mirrors that no copy feeds."""
+    counts = Counter(mirror.source for mirror in mirrors.values())
+    return {
+        name
+        for name, mirror in mirrors.items()
+        if (now_ms - mirror.fed_ms) / 1000 > feeding_interval_s(counts[mirror.source]) + OVERDUE_S
+    }
 
 
 def in_words(mirror: Mirror, now_ms: int) -> str:
@@ -19,19 +39,20 @@ def in_words(mirror: Mirror, now_ms: int) -> str:
     return f"of {printable(mirror.source)}, last fed {roughly(max(0, now_ms - mirror.fed_ms) / 1000)} ago{behind}"
 
 
-def about_mirrors(mirrors: Mapping[str, Mirror], now_ms: int) -> list[Finding]:
+def about_mirrors(mirrors: Mapping[str, Mirror], unfed: Collection[str], now_ms: int) -> list[Finding]:
     """One finding for each source's mirrors that are fed, and one for the others."""
     alike: dict[tuple[bool, str], list[str]] = {}
     for name, mirror in sorted(mirrors.items()):
-        alike.setdefault((now_ms - mirror.fed_ms < UNFED_MS, mirror.source), []).append(name)
+        alike.setdefault((name not in unfed, mirror.source), []).append(name)
 
     findings: list[Finding] = []
     for (is_fed, source), names in sorted(alike.items())[:MAX_SOURCES]:
         oldest = Mirror(source, min(mirrors[name].fed_ms for name in names), sum(mirrors[name].lag for name in names))
-        kind = "a mirror" if len(names) == 1 else "mirrors"
+        kind = "a mirror" if len(names) == 1 else f"{len(names):,} mirrors"
         what = f"{first_few(names, MAX_NAMED)}, {kind} {in_words(oldest, now_ms)}"
         if is_fed:
-            findings.append(Remark(Verdict.WARNING, f"producers wait for {what}", PROMOTE))
+            findings.append(Remark(Verdict.WARNING, f"producers can't write to {what}", PROMOTE))
         else:
-            findings.append(warning(f"nothing feeds {what}", f"start `walrusmq copy --follow` again. {PROMOTE}"))
+            advice = "look at what `walrusmq copy --follow` says, or start it again if it has ended"
+            findings.append(warning(f"nothing feeds {what}", f"{advice}. {PROMOTE}"))
     return findings

@@ -37,7 +37,7 @@ class History {
 }
 
 export const cluster = { topics: new Map(), groups: new Map(), nodes: [], received: new History(), sent: new History(),
-  repaired: new History(), away: new Set(), repairs: new Map() }
+  repaired: new History(), away: new Set(), repairs: new Map(), mirrors: new Map() }
 
 /** Among the holders of a segment: the object store. */
 export const STORE = -2
@@ -191,7 +191,7 @@ let groupsSeen = 0
 
 function takeFacts(facts) {
   const { time, findings, isFailingOver, nodes, groupsLeftOut, transactions } = facts
-  Object.assign(cluster, { time, findings, isFailingOver, nodes, groupsLeftOut, transactions,
+  Object.assign(cluster, { time, findings, isFailingOver, nodes, groupsLeftOut, transactions, mirrors: new Map(facts.mirrors),
     hasController: nodes.some(node => node.controller), mayLackGroups: facts.mayLackGroups, unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
   for (const [topic, index, segment, node, source, done, bytes] of facts.repairs) {
     cluster.repairs.set(`${index}/${topic}`, [...repairsOf(topic, index), { segment, node, source, share: done / Math.max(bytes, 1) }])

@@ -16,11 +16,17 @@ export const noTopics = () => cluster.hasController ? "No topics yet." : "Whethe
 
 const worstTrouble = topic => troubles(topic).slice(0, 1).flatMap(({ className, text, label }) => [" ", make("span", { className: `tag ${className}`, title: text }, label)])
 
+function mirrorTag({ name }) {
+  if (!cluster.mirrors.has(name)) return []
+  const [className, label] = cluster.mirrors.get(name) ? ["tag", "mirror"] : ["tag warn", "mirror, not fed"]
+  return [" ", make("span", { className, title: "Only walrusmq copy writes to this topic." }, label)]
+}
+
 /** Equal rows stay in this order: by name, and the cluster's own topics last. */
 export const allTopics = () => [...cluster.topics.values()].sort((a, b) => a.internal - b.internal || a.name.localeCompare(b.name))
 
 export const topicTable = options => new Table([
-  { head: "topic", sort: "name", by: topic => topic.name, cell: topic => [topicLink(topic.name), ...worstTrouble(topic)] },
+  { head: "topic", sort: "name", by: topic => topic.name, cell: topic => [topicLink(topic.name), ...mirrorTag(topic), ...worstTrouble(topic)] },
   { head: "", kind: "figure wide", cell: topic => topic.total.records ? spark(topic.records.series(true)) : "" },
   { head: "records/s", kind: "figure", sort: "traffic", by: topic => topic.records.rate(), cell: topic => orDash(topic.records.rate(), rate => rate < 1 ? "<1" : short(rate)) },
   { head: "bytes/s", kind: "figure wide", cell: topic => orDash(topic.bytes.rate(), size) },

@@ -181,6 +181,13 @@ groups:
     annotations:
       summary: Dead letters wait in {{ $labels.topic }}.
       description: Their headers say what failed. Once that is fixed, `walrusmq redrive {{ $labels.topic }}` sends them back.
+  - alert: WalrusMirrorNotFed
+    expr: count by (job) (max by (job, topic) (walrus_mirror_unfed{job=~"walrusmq(-cluster)?"}) == 1) or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusMirrorNotFed"}
+    labels:
+      severity: warning
+    annotations:
+      summary: Nothing feeds {{ or $value `some` }} of the mirrors.
+      description: '`walrusmq doctor` names them. Look at what `walrusmq copy --follow` says, or start it again if it has ended.'
   - alert: WalrusGroupsWithoutMetrics
     expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusGroupsWithoutMetrics"}
     for: 5m

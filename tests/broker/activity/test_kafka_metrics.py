@@ -76,6 +76,7 @@ async def test_every_node_reports_the_offsets_leaders_and_lag_of_the_whole_clust
         assert samples["walrus_topic_segments", "sealed", "orders"] == 0
         elsewhere = {LAG_SECONDS, "walrus_transaction_open_seconds"}
         elsewhere |= {"walrus_share_failures_in_a_row", "walrus_dead_letters_waiting"}
+        elsewhere |= {"walrus_mirror_unfed", "walrus_mirror_fed_age_seconds"}
         assert {metric.name for metric in KAFKA_CATALOGUE} - elsewhere == {name for name, *_ in samples}
 
 

@@ -56,7 +56,7 @@ async def scrape(bench, **settings):
     page = KafkaMetrics("c", bench.image, activity, lags, bench.parts.settings, config_of(bench), Viewer("secret"))
 
     samples, heads = defaultdict(list), []
-    for line in (await page.render(bench.parts.slicer)).decode().splitlines():
+    for line in (await page.render(bench.parts.slicer, now_ms=0)).decode().splitlines():
         if line.startswith("#"):
             heads.append(line)
             continue

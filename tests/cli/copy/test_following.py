@@ -2,11 +2,13 @@
 
 import pytest
 from support.processes.copying import assert_same_offsets, bounds, commit, committed, delete_records
+from support.processes.following import hurry
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
 from walrusmq.cli.copy import journal
+from walrusmq.findings import mirrors
 
 pytestmark = pytest.mark.slow
 
@@ -147,3 +149,18 @@ def test_a_mirror_says_when_it_was_last_fed_and_outlasts_the_copy(source, target
     source.send("t", "b")
     copier.follow("t")
     assert bounds(target.bootstrap_servers, "t") == bounds(source.bootstrap_servers, "t")
+
+
+def test_a_restarted_copy_says_at_once_that_its_mirror_is_fed(source, target, copier, monkeypatch):
+    source.send("t", "a")
+    copier.follow("t").kill()
+    alter(target, {"walrus.mirror.fed.ms": "1"})
+
+    monkeypatch.setattr("support.processes.following.hurry", rarely_reporting)
+    copier.follow("t")
+    eventually(lambda: configs(target)["walrus.mirror.fed.ms"] != "1")
+
+
+def rarely_reporting():
+    hurry()
+    mirrors.FEEDING_S = 3600

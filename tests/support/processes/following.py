@@ -10,10 +10,12 @@ from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.cli import main
 from walrusmq.cli.copy import following, journal, settings, transfer
+from walrusmq.findings import mirrors
 
 #: A run that loses a topic must notice that before the next one writes, so the lease is shorter than the takeover.
 QUICK = [
-    (following, {"PAUSE_S": 0.05, "ROUND_S": 0.2, "SETTINGS_S": 0.2, "HELD_S": 0.5, "RETRY_S": 1, "FEEDING_S": 0.5}),
+    (following, {"PAUSE_S": 0.05, "ROUND_S": 0.2, "SETTINGS_S": 0.2, "HELD_S": 0.5, "RETRY_S": 1}),
+    (mirrors, {"FEEDING_S": 0.5}),
     (following, {"RECHECK_GROUPS_S": 1, "ACCESS_S": 0.5}),
     (journal, {"LEASE_S": 0.5, "TAKEOVER_S": 0.7}),
     (settings, {"SPREAD_S": 0}),

@@ -20,6 +20,7 @@ from walrusmq.cli.copy.topic_copy import Stage, TopicCopy
 from walrusmq.cli.copy.transfer import Transfer
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.findings.mirrors import feeding_interval_s
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
@@ -30,9 +31,6 @@ ROUND_S = 3.0
 SETTINGS_S = 15.0
 RETRY_S = 30.0
 """How often a topic is tried again whose trouble waiting doesn't end."""
-FEEDING_S = 60.0
-FEEDING_S_PER_TOPIC = 0.2
-"""How often the target is told that its mirrors are fed. Each of them changes its metadata."""
 ACCESS_S = 60.0
 RECHECK_GROUPS_S = 300.0
 """How often unchanged offsets are compared again. They may expire on the target, where nobody uses them."""
@@ -52,6 +50,8 @@ class _Followed:
     due_s: dict[str, float] = field(default_factory=dict)
     has_passed: bool = False
     fed_ms: int = 0
+    reported: tuple[int, int] = (0, 0)
+    """What the target was last told: when it was fed, and its lag."""
     held: dict[TopicPartition, tuple[int, float]] = field(default_factory=dict)
     """For each partition with an open transaction: its offset, and since when it is known."""
     has_moved_on: bool = False
@@ -82,7 +82,7 @@ class Following:
         self._progress = transfer.job.progress
         self._followed: dict[str, _Followed] = {}
         self._chores: dict[str, asyncio.Task[None]] = {}
-        self._due_s = {"feeding": clocks.steady_s() + FEEDING_S}
+        self._due_s: dict[str, float] = {}
         self._is_ending = False
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -113,7 +113,8 @@ class Following:
             if not failure.error.is_retriable:
                 raise
             if what == "topics" and not self._progress.last_state(what):
-                self._due_s.pop("feeding", None)  # a promotion without the source needs to know how far it has got
+                for followed in self._followed.values():  # a promotion without the source needs to know the lags
+                    followed.due_s.pop("feeding", None)
             self._progress.state(what, f"the {failure.side.name} fails", f"{failure.message}. Trying again")
         else:
             self._progress.state(what, "")
@@ -144,7 +145,6 @@ class Following:
 
         if is_round:
             self._start_chore("groups", self._copy_groups)
-        if _is_due(self._due_s, "feeding", max(FEEDING_S, FEEDING_S_PER_TOPIC * len(topics))):
             self._start_chore("feeding", self._report_feeding)
         if _is_due(self._due_s, "access", ACCESS_S):
             self._start_chore("access", self._transfer.access.copy)
@@ -259,15 +259,19 @@ class Following:
             self._progress.state(subject, line, quietly=not before)
 
     async def _report_feeding(self) -> None:
-        async def report(topic: TopicCopy) -> None:
-            fed_ms = max(
-                self._followed.get(topic.name, _Followed()).fed_ms, self._progress.written_ms.get(topic.name, 0)
-            )
-            with contextlib.suppress(TakenOver):
-                if fed_ms:
-                    await mirrors.report_feeding(self._job, topic.pair.topic_key, fed_ms, topic.lag)
+        """Report on each mirror as soon as it is first fed, or fed again, and otherwise when that is due."""
 
-        await for_each([topic for topic in self._transfer.topics.values() if topic.is_mirror and topic.copies], report)
+        async def report(topic: TopicCopy) -> None:
+            followed = self._followed.get(topic.name, _Followed())
+            news = max(followed.fed_ms, self._progress.written_ms.get(topic.name, 0)), topic.lag
+            if news[0] and news != followed.reported and clocks.steady_s() >= followed.due_s.get("feeding", 0):
+                with contextlib.suppress(TakenOver):
+                    await mirrors.report_feeding(self._job, topic.pair.topic_key, *news)
+                followed.reported = news
+                followed.due_s["feeding"] = clocks.steady_s() + feeding_interval_s(len(fed))
+
+        fed = [topic for topic in self._transfer.topics.values() if topic.is_mirror and topic.copies]
+        await for_each(fed, report)
 
     def _report(self) -> None:
         """Raise what no topic can go on after, and print the states that have changed."""
