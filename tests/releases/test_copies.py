@@ -1,4 +1,4 @@
-"""``walrusmq copy`` between this version and 0.12.0, which doesn't know placed batches."""
+"""``walrusmq copy`` between this version and earlier ones. 0.12.0 doesn't know placed batches."""
 
 import subprocess
 from collections.abc import Iterator
@@ -6,7 +6,16 @@ from pathlib import Path
 
 import pytest
 from support.processes.clusters import cluster
-from support.processes.copying import SMALL, assert_same, assert_same_offsets, delete_records, fill_with_gaps, place
+from support.processes.copying import (
+    SMALL,
+    assert_same,
+    assert_same_offsets,
+    commit,
+    committed,
+    delete_records,
+    fill_with_gaps,
+    place,
+)
 from support.releases.record_release import install
 from support.wire.placing import placed
 
@@ -17,14 +26,19 @@ from walrusmq.testing import Broker
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 RELEASE = "5e0072b6"
+FIRST_WITH_MIRRORS = "309c8b76"
 START = 2**31 - 1
 
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False, capture_output=True).returncode:
+    return command_of(RELEASE, tmp_path_factory.mktemp("release"))
+
+
+def command_of(release: str, folder: Path) -> list[str]:
+    if subprocess.run(["git", "cat-file", "-e", release], check=False, capture_output=True).returncode:
         pytest.skip("this clone doesn't have the release's commit")
-    return [str(install(RELEASE, tmp_path_factory.mktemp("release")).with_name("walrusmq"))]
+    return [str(install(release, folder).with_name("walrusmq"))]
 
 
 @pytest.fixture
@@ -61,3 +75,29 @@ def test_a_copy_that_the_release_has_begun_goes_on(source: Broker, old: list[str
 
         assert main(words) == 0
         assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
+
+
+def test_the_mirrors_and_promotions_of_0_14_go_on(source: Broker, tmp_path: Path) -> None:
+    old = command_of(FIRST_WITH_MIRRORS, tmp_path)
+    source.send("promoted", "a")
+    commit(source.bootstrap_servers, "g", "t", source.records("t")[3].offset)
+
+    with Broker(**SMALL) as target:
+        there, here = source.bootstrap_servers, target.bootstrap_servers
+        forth = ["copy", "--renumber", "--from", there, "--to", here]
+        subprocess.run([*old, *forth, "promoted", "--promote"], check=True)
+        with subprocess.Popen([*old, *forth, "t", "--follow"], stderr=subprocess.PIPE, text=True) as follower:
+            try:
+                assert any("caught up" in line for line in follower.stderr or ())
+            finally:
+                follower.kill()
+
+        fill_with_gaps(there, "t", 5)
+        commit(there, "g", "t", source.records("t")[5].offset)
+        assert main([*forth, "--all", "--promote"]) == 0
+        assert_same(there, here, "t")
+        assert committed(here, "g") == 5
+
+        target.send("promoted", "b")
+        assert main(["copy", "--from", here, "--to", there, "promoted", "--promote"]) == 0
+        assert_same(here, there, "promoted")

@@ -78,6 +78,20 @@ def test_records_and_settings_arrive_unchanged(source: Broker, target: Broker, c
     assert copy("t") == (0, f"{result['notes'][0]}\ncopied 0 records of t, and the offsets of 0 groups\n")
 
 
+def test_retention_on_the_target_counts_from_the_copy(source: Broker, target: Broker, copy: Copy) -> None:
+    source.create_topic("t", retention_ms=86_400_000)
+    source.send("t", "a")
+    for broker in (source, target):
+        broker.clock.advance(hours=20)
+    assert copy("t")[0] == 0
+    target.roll_over("t")
+
+    for left in (1, 0):
+        target.clock.advance(hours=20)
+        target.apply_retention()
+        assert len(target.records("t")) == left
+
+
 def test_each_run_gives_the_new_ends(source: Broker, copy: Copy) -> None:
     source.create_topic("t", partitions=2)
     for value in "abcde":

@@ -8,6 +8,7 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from walrusmq.cli.copy import late_records
+from walrusmq.cli.copy.chains import Chain
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.kept_offsets import JUMP_OFFSETS
 from walrusmq.cli.copy.partitions import Diverged, PartitionCopy, Seam
@@ -48,7 +49,8 @@ async def check_seams(job: Job, topic: TopicPair, copies: Collection[PartitionCo
     """Raise Diverged unless both sides still have the last copied record of each partition, or have let it expire."""
     source, target = job.source, job.target
     state = job.journal.state(topic.topic_key)
-    partitions = [copy.where for copy in copies]
+    # These come before the ends, since another run's waypoints may move them on.
+    partitions = {copy.where: (copy.position, copy.target_end) for copy in copies}
     their_ends = await source.offsets(partitions, LATEST, READ_COMMITTED)
     our_ends = await target.offsets(partitions, LATEST, READ_UNCOMMITTED)
     their_starts = await source.offsets(partitions, EARLIEST, READ_COMMITTED)
@@ -56,14 +58,16 @@ async def check_seams(job: Job, topic: TopicPair, copies: Collection[PartitionCo
 
     async def check(copy: PartitionCopy) -> None:
         where = copy.where
-        if their_ends[where] < late_records.first_missing(state, where.partition, copy.position):
+        position, end = partitions[where]
+        if their_ends[where] < late_records.first_missing(state, where.partition, position):
             raise Diverged(f"{where} on the {source.name} has lost the records from offset {their_ends[where]} on")
-        if our_ends[where] < copy.target_end:
+        if our_ends[where] < end:
             raise copy.lost(our_ends[where])
 
         try:
-            if copy.seam is None or copy.seam.position != copy.position:
-                copy.seam = await _find_seam(target, topic, copy, our_starts[where])
+            if copy.seam is None or copy.seam.position != position:
+                copied = Stretch(target, where, topic.target_id, our_starts[where], end)
+                copy.seam = await _find_seam(copied, copy.chain, position)
             await _compare(job, topic, copy, copy.seam, their_starts[where])
         except SideFailed as failure:
             if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -75,20 +79,20 @@ async def check_seams(job: Job, topic: TopicPair, copies: Collection[PartitionCo
     await job.read_each(copies, check)
 
 
-async def _find_seam(target: Side, topic: TopicPair, copy: PartitionCopy, start: int) -> Seam:
-    start = max(start, copy.chain.first.target_offset)
-    end, width = copy.target_end, 1
+async def _find_seam(copied: Stretch, chain: Chain, position: int) -> Seam:
+    start = max(copied.start, chain.first.target_offset)
+    end, width = copied.end, 1
     last = None
     while last is None and end > start:
         first = max(start, end - width)
-        async for record in Stretch(target, copy.where, topic.target_id, first, end).records():
+        async for record in copied._replace(start=first, end=end).records():
             last = record
         end, width = first, width * WIDENING
 
     if last is None:
-        return Seam(copy.position, copy.chain.back(start), None)
-    offset = copy.chain.origin_of(last.offset)
-    return Seam(copy.position, copy.position, None) if offset is None else Seam.at(copy.position, offset, last)
+        return Seam(position, chain.back(start), None)
+    offset = chain.origin_of(last.offset)
+    return Seam(position, position, None) if offset is None else Seam.at(position, offset, last)
 
 
 async def _compare(job: Job, topic: TopicPair, copy: PartitionCopy, seam: Seam, start: int) -> None:

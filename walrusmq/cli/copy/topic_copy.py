@@ -63,8 +63,8 @@ class TopicCopy:
         self._is_planned = self._is_set_up = self._admits_old_records = False
         self._may_turn = True
         self._is_reflected = False
-        self._foreign = ""
-        """Where --check has found the records of other producers. Other runs store that."""
+        self._unstored: Callable[[TopicState], TopicState] | None = None
+        """A transition that this run has seen, and may not store."""
         self._last_jumps: dict[TopicPartition, tuple[int, int]] = {}
 
     @property
@@ -105,7 +105,7 @@ class TopicCopy:
     def state(self) -> TopicState:
         """What the journal says. The target must have the topic."""
         state = self._job.journal.state(self.pair.topic_key)
-        return state.used(self._foreign) if self._foreign else state
+        return self._unstored(state) if self._unstored else state
 
     @property
     def stage(self) -> Stage:
@@ -179,6 +179,7 @@ class TopicCopy:
             job.journal.claim(self.pair.topic_key)
             await job.journal.change(self.pair.topic_key, lambda state: state.diverged(fact))
         except (SideFailed, TakenOver) as failure:
+            self._unstored = lambda state: state.diverged(fact)
             job.progress.notify(f"later runs may not know that {self.name} has diverged: {failure.message}")
 
     async def plan(self) -> None:
@@ -449,7 +450,7 @@ class TopicCopy:
         job = self._job
         await job.read_each(self.copies, find_end)
         if job.options.only_checks:
-            self._foreign = in_use.message
+            self._unstored = lambda state: state.used(in_use.message)
             return
 
         await self.release()
