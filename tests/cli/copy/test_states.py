@@ -24,7 +24,7 @@ def test_the_states_of_0_14_are_read(flag, stage):
 @pytest.mark.parametrize("wrong", [{"stage": "other"}, {"key": [1]}, {"seen": {"0": [1]}}, {"turn": "0"}])
 def test_a_state_with_a_wrong_field_is_refused(wrong):
     for state in (TopicState(("t", "id")), GroupState(("t", "id", "g"), 0)):
-        with pytest.raises(ValueError, match="state|Stage|unpack"):
+        with pytest.raises(ValueError, match=r"state|Stage|unpack"):
             type(state).decode(json.dumps(json.loads(state.encode()) | wrong).encode())
 
 

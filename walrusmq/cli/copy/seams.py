@@ -49,6 +49,8 @@ async def check_seams(job: Job, topic: TopicPair, copies: Collection[PartitionCo
     """Raise Diverged unless both sides still have the last copied record of each partition, or have let it expire."""
     source, target = job.source, job.target
     state = job.journal.state(topic.topic_key)
+    is_plain = not (job.options.follows or job.options.promotes or job.options.only_checks)
+
     # These come before the ends, since another run's waypoints may move them on.
     partitions = {copy.where: (copy.position, copy.target_end) for copy in copies}
     their_ends = await source.offsets(partitions, LATEST, READ_COMMITTED)
@@ -63,6 +65,8 @@ async def check_seams(job: Job, topic: TopicPair, copies: Collection[PartitionCo
             raise Diverged(f"{where} on the {source.name} has lost the records from offset {their_ends[where]} on")
         if our_ends[where] < end:
             raise copy.lost(our_ends[where])
+        if is_plain and copy.seam is not None and copy.seam.position == position == their_ends[where]:
+            return  # this run has read it, and neither adds to it nor promotes it
 
         try:
             if copy.seam is None or copy.seam.position != position:
