@@ -103,6 +103,9 @@ def prometheus(
     with running_prometheus(tmp_path_factory.mktemp("prometheus"), targets, 2, more_jobs) as prometheus:
         with Admin(nodes.bootstrap) as admin, Producer(nodes.bootstrap) as producer:  # so that an alert fires
             admin.create_topic("invoices")
+            admin.create_topic(
+                "moving", configs={"walrus.mirror": "kafka:9092", "walrus.mirror.fed.ms": str(int(time.time()) * 1000)}
+            )
             producer.send("invoices", b"unread", timestamp_ms=int(time.time() - 3600) * 1000)
             producer.flush()
             admin.reset_group("archive", "earliest", "invoices")

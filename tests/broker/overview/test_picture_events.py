@@ -139,6 +139,7 @@ async def test_the_first_event_has_everything(bench, page):
         ],
         "problems": [f"A\\u202e problem. {advice}"],
         "warnings": ["A remark."],
+        "mirrors": [],
         "isFailingOver": False,
         "unstored": "2 minutes",
         "away": [3],

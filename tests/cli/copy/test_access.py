@@ -84,7 +84,7 @@ class TestFollowing:
 
     @pytest.fixture
     def target(self):
-        with Broker(authorizer="standard", super_users="User:ANONYMOUS", **SMALL) as broker:
+        with Broker(authorizer="standard", allow_everyone_if_no_acl_found="true", **SMALL) as broker:
             yield broker
 
     @pytest.mark.slow
@@ -93,13 +93,15 @@ class TestFollowing:
             source.send(topic, "a")
         own = Acl.allow("own", "Read", topic="t1")
         going = [Acl.allow("shop", "Read", topic="t1"), Acl.allow("shop", "Read", topic="t", prefixed=True)]
-        staying = [Acl.allow("shop", "Read", topic=name) for name in ("promoted", "unknown", "*")]
+        staying = [Acl.allow("shop", "Read", topic=name) for name in ("promoted", "unknown", "*", "secret")]
         staying += [Acl.allow("shop", "Read", group="t1"), own]
         ours = Acl.allow("ANONYMOUS", "All", topic="*"), Acl.allow("ANONYMOUS", "All", group="*")
+        ours += (Acl.deny("ANONYMOUS", "DescribeConfigs", topic="secret"),)
 
         with Admin(source.bootstrap_servers) as admin, Admin(target.bootstrap_servers) as other:
             admin.create_acls([*ours, *going, *staying])
-            other.create_acls([own])
+            other.create_topic("secret")
+            other.create_acls([own, *ours])
             follower = copier.follow("--all", "--acls")
             eventually(lambda: rules_of(target) == rules_of(source))
             assert copier("promoted", "--promote")[0] == 0

@@ -82,7 +82,7 @@ class Access:
         due = set()
         for rule in rules & self._created:
             covered = [name for name in topics if rule.resource_type is ResourceType.TOPIC and rule.covers(name)]
-            if covered and all([await mirror_of(job, name) for name in covered]):
+            if covered and all([await self._is_mirror(name) for name in covered]):
                 due.add(rule)
 
         if due and not await self._change(job.target.delete_acls(due)):
@@ -91,6 +91,15 @@ class Access:
         if kept := rules - due:
             about = first_few(sorted({f"{rule.principal} on {rule.name}" for rule in kept}), MAX_NAMED)
             job.progress.notify(f"the target keeps {counted(len(kept), 'ACL')} that the source has removed: {about}")
+
+    async def _is_mirror(self, name: str) -> bool:
+        """A topic whose settings this user may not read is no mirror of this run."""
+        try:
+            return await mirror_of(self._job, name) is not None
+        except SideFailed as failure:
+            if failure.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise
+            return False
 
     async def _change(self, request: Awaitable[object]) -> bool:
         """Returns whether the target has accepted it."""
