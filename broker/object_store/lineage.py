@@ -68,6 +68,8 @@ class Description(NamedTuple):
     """Whether the whole cluster was stopping, and had paused. Only the `unstored` records can then be missing."""
     copied_ms: int = 0
     """The snapshot has no change from after this time. The time in its name is when it began. 0 before 0.15.0."""
+    is_backup: bool = False
+    """Whether this is the copy that ``walrusmq backup`` has made."""
 
     def encode(self) -> str:
         """Encode the description as one line of JSON."""
@@ -88,6 +90,7 @@ class Description(NamedTuple):
             unstored=tuple(fields.get("unstored", ())),
             is_final=fields.get("is_final", False),
             copied_ms=fields.get("copied_ms", 0),
+            is_backup=fields.get("is_backup", False),
         )
 
 

@@ -3,7 +3,7 @@
 The objects keep their keys, so a restore reads a backup like any other store. The snapshot is written last, and lists
 every object that it needs. So an interrupted run leaves the earlier snapshots as they were.
 
-Objects are only written or deleted in folders that have the object `MARK`, and never in a folder of a cluster.
+Objects are only written or deleted in folders that have the object `MARK`, and never in a cluster's store.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -130,14 +130,8 @@ class _Backup:
         return True
 
     async def _mark(self, folders: Collection[str]) -> None:
-        """Mark the folders as a backup's, unless nodes write there.
-
-        A store may have both: a cluster that is restored from a backup makes its own folder beside the marked ones.
-        """
-        is_clusters = any([await self._has(f"{folder}/{LABEL}") for folder in folders])
-        if not is_clusters and await self._has(OWNER):
-            is_clusters = not any([await self._has(f"{folder}/{MARK}") for folder in await self._target.folders()])
-        if is_clusters:
+        """Mark the folders as a backup's, unless nodes write there."""
+        if await self._has(OWNER) or any([await self._has(f"{folder}/{LABEL}") for folder in folders]):
             raise NoBackup("a cluster stores its segments there. Give the backup a URL of its own")
 
         for folder in folders:
@@ -187,7 +181,7 @@ class _Backup:
 
         content = await read_snapshot(self._original.bucket_at(""), name, self._slicer)
         # A backup never learns that a stopped cluster has run again, so a restore must let the offsets jump.
-        description = content.description and content.description._replace(is_final=False)
+        description = content.description and content.description._replace(is_final=False, is_backup=True)
         size_bytes, pieces = await self._slicer.run(encode_snapshot(lambda: [keys], content.image(), description))
         await write_snapshot(self._target, name, size_bytes, pieces, self._slicer)
 
@@ -216,7 +210,7 @@ class _Backup:
         unused = [
             key
             for folder in await target.folders()
-            if await self._has(f"{folder}/{MARK}") and not await self._has(f"{folder}/{LABEL}")
+            if await self._has(f"{folder}/{MARK}")
             async for some in list_objects(target, folder)
             for key, _, modified_ms in some
             if key not in needed and begun_at(key) >= 0 and (key in released or modified_ms < abandoned_ms)

@@ -132,6 +132,9 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
 
     at_ms = settings.restore_timestamp
     source = await sources.load_at(names, at_ms)
+    if elsewhere is None and source.description and source.description.is_backup:
+        raise NotRestorable("that is a backup, which nodes must not write to. Give remote.storage.url another URL")
+
     survey = Survey(source, downloads, parts.slicer, reads_all=False, is_exact=bool(url.name) or at_ms is not None)
     await survey.run(sources)
 

@@ -393,7 +393,10 @@ class Survey:
         lines = []
         if newest_ms >= 0:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
-        if self.source.description and self.source.description.is_final:
+        described = self.source.description
+        if described and described.is_backup:
+            lines.append("this is a backup, so it lacks whatever the cluster has taken since the snapshot")
+        elif described and described.is_final:
             lines.append(
                 "the snapshot is from a clean stop of the whole cluster. If the cluster has run again since, later "
                 "records may be lost: only the nodes' logs tell"

@@ -166,9 +166,9 @@ class StoreSettings:
     restore: str | None = ours(
         STORE_URL,
         None,
-        "Create a cluster from the newest snapshot in an object store. Give the old remote.storage.url. The data "
-        "folder must be empty, or have been restored from there. Unless remote.storage.url is set, the new cluster "
-        "stores its segments there too, in a folder of its own.",
+        "Create a cluster from the newest snapshot in an object store. Give the old remote.storage.url, or a backup's "
+        "URL. The data folder must be empty, or have been restored from there. Unless remote.storage.url is set, the "
+        "new cluster stores its segments there too, in a folder of its own. A backup needs that setting.",
     )
     restore_timestamp: int | None = ours(
         Integer(0, MAX_TIMESTAMP_MS),

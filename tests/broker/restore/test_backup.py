@@ -16,6 +16,7 @@ from walrusmq.broker.object_store import bucket as buckets
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.restore.backup import NoBackup, back_up
 from walrusmq.broker.restore.check import check_store
+from walrusmq.broker.restore.source import NotRestorable
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.cli import main
 
@@ -181,21 +182,18 @@ async def test_a_store_of_a_cluster_is_never_written(tmp_path, whose):
     assert files_in(tmp_path / whose) == before
 
 
-async def test_backups_go_on_after_a_trial_that_wrote_beside_them(tmp_path):
+@pytest.mark.parametrize("is_stated", [False, True])
+async def test_a_backup_never_becomes_the_store_of_the_cluster_that_it_restores(tmp_path, is_stated):
     async with old_node(tmp_path) as old:
         await next_snapshot(old)
-        await run(tmp_path, keep=1)
-        async with restored_node(tmp_path, "trial", restore=safe_url(tmp_path)) as trial:
-            await next_snapshot(trial)
-        its_own = files_in(tmp_path / "safe" / trial.image.store.folder)
+    await run(tmp_path)
 
-        await seal(old)
-        await next_snapshot(old)
-        assert not (await run(tmp_path, keep=1)).faults
-
-    assert files_in(tmp_path / "safe" / trial.image.store.folder) == its_own
-    async with restored(tmp_path) as new:
-        assert await values(new) == [b"a", b"b", b"c"]
+    before = files_in(tmp_path / "safe")
+    store = {"remote_storage_url": f"{safe_url(tmp_path)}/"} if is_stated else {}
+    with pytest.raises(NotRestorable, match="that is a backup"):
+        async with restored_node(tmp_path, "trial", restore=safe_url(tmp_path), **store):
+            pass
+    assert files_in(tmp_path / "safe") == before
 
 
 async def test_offsets_jump_although_the_backup_was_taken_during_a_clean_stop(tmp_path):
@@ -203,6 +201,8 @@ async def test_offsets_jump_although_the_backup_was_taken_during_a_clean_stop(tm
         await old.stop()
     assert (await check_store(RestoreUrl.of(url_of(tmp_path)), settings(tmp_path))).survey.source.description.is_final
     await run(tmp_path)
+    checked = await check_store(RestoreUrl.of(safe_url(tmp_path)), settings(tmp_path))
+    assert "clean stop" not in " ".join(checked.survey.recency_lines(0))
 
     async with restored(tmp_path) as new:
         assert new.image.topics_by_name["t"].partitions[0].open.first_offset > 2**31

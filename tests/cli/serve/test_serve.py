@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -196,14 +197,25 @@ def test_a_signal_during_the_start_ends_it_with_code_0() -> None:
     assert end_of(process) == (0, "")
 
 
-def test_a_second_signal_ends_it_at_once() -> None:
+def test_a_signal_that_a_wrapper_sends_twice_does_not_cut_the_stop_short() -> None:
+    patient = "sys.modules['walrusmq.cli.processes.signals'].ECHO_S = 3600"
+    echo = "serve.stop_this_process(); await asyncio.sleep(0.5)"
+    process = stand_in(start=patient, stop=echo)
+    wait_for_line(process, "ready on")
+    process.send_signal(signal.SIGTERM)
+    assert end_of(process)[0] == 0
+
+
+@pytest.mark.parametrize(("number", "pause_s"), [(signal.SIGINT, 0), (signal.SIGTERM, 1.1)])
+def test_a_second_signal_ends_it_at_once(number: int, pause_s: float) -> None:
     process = stand_in(stop=NEVER_RETURNS)
     wait_for_line(process, "ready on")
     process.send_signal(signal.SIGTERM)
     wait_for_line(process, "stopping")
-    process.send_signal(signal.SIGTERM)
+    time.sleep(pause_s)
+    process.send_signal(number)
     code, said = end_of(process)
-    assert code == 128 + signal.SIGTERM, "at the stop's own time limit, the code would be 1"
+    assert code == 128 + number, "at the stop's own time limit, the code would be 1"
     assert "a second signal has ended the stop" in said
 
 

@@ -4,7 +4,6 @@ import copy
 import gc
 import inspect
 import os
-import signal
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
@@ -20,8 +19,6 @@ from walrusmq.runtime.text.shell_commands import Word, aim
 from walrusmq.runtime.timing import clocks
 
 HELP_COLUMNS = 100
-ECHO_S = 1.0
-"""A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
 CANCEL_AGAIN_S = 0.25
 """How long the cancellation for a second signal is delayed.
 
@@ -325,6 +322,8 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
     """
     import asyncio
 
+    from walrusmq.cli.processes.signals import is_echo
+
     loop = asyncio.get_running_loop()
     task = asyncio.current_task()
     assert task is not None
@@ -338,7 +337,7 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
             received.append(number)
             received_at = clocks.steady_s()
             loop.call_soon_threadsafe(task.cancel, number)
-        elif number == signal.SIGINT or clocks.steady_s() - received_at > ECHO_S:
+        elif not is_echo(number, received_at):
             loop.call_soon_threadsafe(lambda: loop.call_later(CANCEL_AGAIN_S, task.cancel))
             if asyncio.current_task(loop) is not None:  # the running task may be blocked, as on a full pipe
                 is_interrupted = True

@@ -6,6 +6,15 @@ import socket
 from collections.abc import Callable
 
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
+
+ECHO_S = 1.0
+"""A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
+
+
+def is_echo(number: int, first_s: float) -> bool:
+    """Whether this signal only repeats the one that came at ``first_s`` of the steady clock."""
+    return number != signal.SIGINT and clocks.steady_s() - first_s <= ECHO_S
 
 
 def capture_stop_signals() -> Callable[[], int]:

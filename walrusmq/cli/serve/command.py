@@ -21,7 +21,7 @@ from walrusmq.cli import FAILED, REMOVED
 from walrusmq.cli.connecting.local_brokers import published
 from walrusmq.cli.output.terminal import say
 from walrusmq.cli.parsing.paths import ExpandedPath
-from walrusmq.cli.processes.signals import capture_stop_signals, stop_this_process
+from walrusmq.cli.processes.signals import capture_stop_signals, is_echo, stop_this_process
 from walrusmq.cli.processes.streams import run_server
 from walrusmq.cli.serve.blocked_loop import watch_loop
 from walrusmq.cli.serve.log_lines import aim_logged_commands, log_to_stderr
@@ -31,6 +31,7 @@ from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.limits.process import collect_garbage_quickly
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node import Node
@@ -216,9 +217,14 @@ def _stop_at_signals(extra_s: Callable[[], float]) -> None:
 
     def wait() -> None:
         next_signal()
+        first_s = clocks.steady_s()
         _end_in_time(extra_s())
         loop.call_soon_threadsafe(task.cancel)
-        _exit_now(128 + next_signal(), "a second signal has ended the stop")
+
+        number = next_signal()
+        while is_echo(number, first_s):
+            number = next_signal()
+        _exit_now(128 + number, "a second signal has ended the stop")
 
     threading.Thread(target=wait, name="signals", daemon=True).start()
 
