@@ -120,7 +120,8 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
 
     terminal.run("walrusmq groups reset g --topic logs --to latest; walrusmq groups reset g --by -1")
     assert terminal.run("walrusmq consume logs --group g") == "before\n", "the gap in the offsets doesn't count"
-    assert terminal.run("walrusmq topics purge logs --older-than 0s --yes 2>&1") == "purged 1 record from logs\n"
+    purged = terminal.run("walrusmq topics purge logs --older-than 0s --yes 2>&1")
+    assert purged == "purged 1 record from logs\nThis can't be undone: the cluster has no object store.\n"
 
 
 def test_a_store_is_backed_up_proved_and_restored(terminal: Terminal, tmp_path: Path) -> None:

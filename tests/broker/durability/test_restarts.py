@@ -2,6 +2,7 @@
 
 import random
 import shutil
+import threading
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
 )
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.disk.files import OsFiles
+from walrusmq.segments.restarts.progress import Progress
 
 pytestmark = pytest.mark.slow
 
@@ -88,15 +90,23 @@ class CopiesPassForTheFolder(OsFiles):
         return 1
 
 
-async def test_records_survive_twenty_kills(tmp_path: Path) -> None:
+async def test_records_survive_twenty_kills(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each start uses a copy of a running node's folder."""
+    frozen = threading.Lock()
+    advance = Progress.advance
 
+    def advance_unless_frozen(progress: Progress) -> None:
+        with frozen:  # a kill takes no time. Counts that change during a copy would show that it is one
+            advance(progress)
+
+    monkeypatch.setattr(Progress, "advance", advance_unless_frozen)
     lives = _Lives()
     for number in range(STARTS):
         folder = tmp_path / f"{number}"
         async with running_node(folder, files=CopiesPassForTheFolder()) as node:
             await lives.live(node)
-            shutil.copytree(folder, tmp_path / f"{number + 1}")
+            with frozen:
+                shutil.copytree(folder, tmp_path / f"{number + 1}")
         shutil.rmtree(folder)
     assert len(lives.expected[0].chain) > STARTS
 

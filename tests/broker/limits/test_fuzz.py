@@ -16,6 +16,7 @@ from support.wire.raw_client import RawClient
 from support.wire.reading import found_in, only_partition
 
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from walrusmq.runtime.limits.log_budget import MAX_TEXT_LENGTH
 
 FRAMES_EACH = 40
 LAST_CORRELATION_ID = b"last"
@@ -188,4 +189,6 @@ def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess
     lines = broker.log_text().splitlines()
     assert [line for line in lines if "level=error" in line or "Traceback" in line] == []
     assert len(lines) <= attacker.closed + LINES_OF_A_LIFE
-    assert max(len(line) for line in lines) < MAX_LINE_LENGTH
+    for text, _, client_id in (line.partition(" client_id=") for line in lines):
+        assert len(text) < MAX_LINE_LENGTH
+        assert len(client_id.strip('"')) <= MAX_TEXT_LENGTH
