@@ -149,10 +149,15 @@ def check_command_total(commands: Iterable[CreateTopic]) -> None:
         )
 
 
+def is_known_to_all(image: ClusterImage, config_name: str) -> bool:
+    """Whether every node's version knows a topic's or node's config."""
+    return config_name not in NEWER_CONFIGS or image.supports(NEWER_CONFIGS[config_name])
+
+
 def check_known_to_all(image: ClusterImage, config_name: str) -> None:
     """Raise InvalidConfig for a topic's or node's config that a node of an older version would ignore."""
-    feature = NEWER_CONFIGS.get(config_name)
-    if feature is not None and not image.supports(feature):
+    if not is_known_to_all(image, config_name):
+        feature = NEWER_CONFIGS[config_name]
         raise InvalidConfig(
             f"{config_name} needs feature level {feature.level}: upgrade all nodes, and check feature.level.max"
         )

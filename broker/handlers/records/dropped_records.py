@@ -5,8 +5,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.proposer import propose_with_retries
+from walrusmq.broker.metadata.topics import is_known_to_all
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.mirrors import DROPPED_MS, Mirror
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
@@ -52,7 +52,7 @@ def report_dropped(count: int, topic: str | bytes, code: int, why: str, context:
 def _note_for(topic_id: bytes, node: Services) -> SetConfigs | None:
     """The command that lets a mirror remember its first drop, for ``walrusmq copy``. None if that isn't due."""
     topic = node.image.topics.get(topic_id)
-    if topic is None or int(topic.configs.get(DROPPED_MS, 0)) or not node.image.supports(Feature.DROP_NOTES):
+    if topic is None or int(topic.configs.get(DROPPED_MS, 0)) or not is_known_to_all(node.image, DROPPED_MS):
         return None
 
     note = NamedValue(name=DROPPED_MS, value=str(node.clock.now_ms()))

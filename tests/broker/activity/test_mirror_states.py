@@ -51,7 +51,7 @@ def test_the_page_tags_each_mirror_and_warns_while_one_is_not_fed(tmp_path):
         assert page.locator("#topics .tag").all_inner_texts() == ["mirror", "mirror, not fed"]
 
         admin.alter_configs("stopped", mirror(0))
-        admin.alter_configs("fed", {"walrus.mirror": None})
+        admin.alter_configs("fed", {"walrus.mirror": ""})
         page.locator("#health .warn", has_text="Nothing feeds").first.wait_for(state="detached")
         page.locator("#topics tr", has_text="fed").locator(".tag").first.wait_for(state="detached")
         assert page.locator("#topics .tag").all_inner_texts() == ["mirror"]
