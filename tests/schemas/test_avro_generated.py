@@ -20,6 +20,7 @@ from walrusmq.schemas.avro import schema as avro_schema
 from walrusmq.schemas.building import Builder
 from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.limits import MAX_DEPTH, Budget
+from walrusmq.schemas.objects import as_text
 
 SCHEMAS = 60
 
@@ -65,6 +66,27 @@ def test_values_and_bytes_are_fastavros(seed, any_layout):
     assert written > SCHEMAS // 2
 
 
+def count_changes(value, read):
+    """How many parts of a value have come back as something else."""
+    if isinstance(value, dict) and isinstance(read, dict):
+        return sum(count_changes(item, read.get(key)) for key, item in value.items())
+    if isinstance(value, list | tuple) and isinstance(read, list) and len(value) == len(read):
+        return sum(map(count_changes, value, read))
+    return (as_text(value) != as_text(read) and value != read) + (type(value) is not type(read))
+
+
+def keeps_more(ours, theirs, value, as_json):
+    """Whether we refuse a loss, or change less than 0.13.0, which took a union's first branch that fitted."""
+    try:
+        data = ours.encode(value, as_json=as_json)
+    except DoesNotFit as error:
+        # If two branches refuse a text, the error is that of the one that we try first, which is no longer a date.
+        was_no_date = " is no date, " in outcome(theirs.encode, value, as_json=as_json)[1]
+        return bool(re.search("would be rounded|would lose its time", str(error))) or (was_no_date and not as_json)
+    now, before = (ours.decode(each, as_json=as_json) for each in (data, theirs.encode(value, as_json=as_json)))
+    return count_changes(value, now) < count_changes(value, before)
+
+
 @pytest.mark.parametrize("seed", seeds(1, 30))
 def test_any_value_gets_the_bytes_or_the_error_of_0_13(seed, old, any_layout):
     ends = Counter()
@@ -74,7 +96,8 @@ def test_any_value_gets_the_bytes_or_the_error_of_0_13(seed, old, any_layout):
         for whole, as_json in (plain, False), (readable, True):
             for value in (whole, *(damaged(rng, whole) for _ in range(8))):
                 end = outcome(ours.encode, value, as_json=as_json)
-                assert end == outcome(theirs.encode, value, as_json=as_json), (kind, value, as_json)
+                wanted = outcome(theirs.encode, value, as_json=as_json)
+                assert end == wanted or keeps_more(ours, theirs, value, as_json), (kind, value, as_json)
                 ends[end[0]] += 1
     assert min(ends["value"], ends["refused"]) > SCHEMAS
 

@@ -4,22 +4,29 @@ pydantic is never imported: its models are recognized by their methods.
 """
 
 import dataclasses
-from collections.abc import Mapping, Set
+import math
+from collections.abc import Callable, Iterable, Mapping, Set
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import PurePath
 from typing import Any, NamedTuple
 from uuid import UUID
 
 from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.limits import MAX_DEPTH
+from walrusmq.schemas.mismatch import Mismatch
 
 MAX_CACHED_CLASSES = 1024
 """Looking at a class is slow, so the results are cached."""
 SCALARS: frozenset[type] = frozenset((str, int, float, bool, type(None)))
+MASK = "*" * 10
+"""What pydantic writes to JSON in place of a secret."""
+SAME_KEYS = "two keys have the same text, so one value would be lost"
+
+_SPELLED = (Decimal, UUID, PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
 
 class Fields(dict[str, Any]):
@@ -87,14 +94,23 @@ def is_dataclass_instance(value: object) -> bool:
 
 
 def dumped(model: Any, *, for_json: bool = False) -> Any:
-    """What pydantic makes of a model."""
-    return model.model_dump(mode="json" if for_json else "python", by_alias=True, round_trip=True)
+    """What pydantic makes of a model. Raises ``Mismatch`` with the field that it can't write."""
+    mode = "json" if for_json else "python"
+    try:
+        return model.model_dump(mode=mode, by_alias=True, round_trip=True)
+    except ValueError as error:
+        for name in type(model).model_fields:
+            try:
+                model.model_dump(mode=mode, round_trip=True, include={name})
+            except ValueError:
+                raise Mismatch(f"pydantic can't write it: {error}", name) from error
+        raise
 
 
 def opened(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
-    """Turn an object into `Fields`, another container into a list, and keys into text. Raises ``DoesNotFit``.
+    """Turn an object into `Fields`, another container into a list, and keys into text.
 
-    A container is always a new one. What is inside it may still need the same.
+    Raises ``DoesNotFit`` and ``Mismatch``. A container is always a new one. What is inside may still need the same.
     """
     kind: Any = type(value)
     if layout := layout_of(kind):
@@ -105,6 +121,8 @@ def opened(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
 
     if isinstance(value, dict | Mapping):
         values = {as_key(key): item for key, item in value.items()}
+        if len(values) < len(value):
+            raise Mismatch(SAME_KEYS)
         return Fields(value.name, values, value.with_other_defaults) if isinstance(value, Fields) else values
     if isinstance(value, list | tuple):
         return list(value)
@@ -126,31 +144,62 @@ def taken_apart(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
 
     for key, item in parts.items() if isinstance(parts, dict) else enumerate(parts):
         if type(item) not in SCALARS:
-            parts[key] = taken_apart(item, for_json=for_json, depth=depth + 1)
+            try:
+                parts[key] = taken_apart(item, for_json=for_json, depth=depth + 1)
+            except Mismatch as mismatch:
+                mismatch.keys.append(key)
+                raise
     return parts
 
 
 def _with_names(parts: Any, original: Any) -> Any:
-    """Give the dicts that pydantic has made the names of the classes that they came from."""
+    """Give the dicts that pydantic has made the names of the classes that they came from.
+
+    Raises ``Mismatch`` where it has put something else in a value's place.
+    """
     kind: Any = type(original)
     layout = layout_of(kind)
     if layout and getattr(kind, "__pydantic_root_model__", False):
         return _with_names(parts, original.root)
     if isinstance(parts, list | tuple) and isinstance(original, list | tuple) and len(parts) == len(original):
-        return parts if SCALARS.issuperset(map(type, parts)) else list(map(_with_names, parts, original, strict=False))
+        is_plain = SCALARS.issuperset(map(type, parts)) and None not in parts and MASK not in parts
+        return parts if is_plain else _each_with_names(list(parts), enumerate(parts), original.__getitem__)
     if not isinstance(parts, dict):
-        return parts
+        return _unless_replaced(parts, original)
 
     if layout:
         named = Fields(kind.__name__, parts, layout.with_other_defaults if layout.is_model else frozenset())
-        for key, item in parts.items():
-            if type(item) not in SCALARS:
-                named[key] = _with_names(item, getattr(original, layout.attributes.get(key) or as_key(key), None))
-        return named
+        names = layout.attributes
+        return _each_with_names(
+            named, parts.items(), lambda key: getattr(original, names.get(key) or as_key(key), None)
+        )
     if isinstance(original, Mapping):
         originals = opened(original)
-        return {key: _with_names(item, originals.get(as_key(key))) for key, item in parts.items()}
+        return _each_with_names(dict(parts), parts.items(), lambda key: originals.get(as_key(key)))
     return parts
+
+
+def _each_with_names(named: Any, parts: Iterable[tuple[Any, Any]], original_of: Callable[[Any], Any]) -> Any:
+    for key, item in parts:
+        if (type(item) not in SCALARS or item is None or item == MASK) and (original := original_of(key)) is not None:
+            try:
+                named[key] = _with_names(item, original)
+            except Mismatch as mismatch:
+                mismatch.keys.append(key)
+                raise
+    return named
+
+
+def _unless_replaced(part: Any, original: Any) -> Any:
+    if part is None and isinstance(original, float) and not math.isfinite(original):
+        raise Mismatch(f"JSON has no {original}")
+    if isinstance(original, Set) and isinstance(part, list):  # Its items can't be paired with their parts.
+        for stand_in in (each for each in (None, MASK) if each in part):
+            for item in original:
+                _unless_replaced(stand_in, item)
+    if type(part) is str and part == MASK and hasattr(original, "get_secret_value"):
+        raise Mismatch("pydantic writes stars for a secret: to send its value, give the field a serializer")
+    return part
 
 
 def as_key(key: Any) -> Any:
@@ -166,7 +215,7 @@ def as_text(value: Any) -> Any:
     if isinstance(value, date | time):
         return value.isoformat()
     is_url = hasattr(value, "unicode_string")  # pydantic's
-    return str(value) if is_url or isinstance(value, Decimal | UUID | PurePath | IPv4Address | IPv6Address) else value
+    return str(value) if is_url or isinstance(value, _SPELLED) else value
 
 
 def symbol_of(member: Enum, symbols: Any) -> Any:

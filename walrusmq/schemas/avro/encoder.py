@@ -163,7 +163,7 @@ class _Writing(Function):
             with self.paying(times="count"), self.block(loop), self.inside(Variable(key)):
                 if is_map:
                     check = self.name(partial(values.checked_key, self._form))
-                    self.line(f"if type({key}) is not str: {key} = {check}({key})")
+                    self.line(f"if type({key}) is not str: {key} = {check}({key}, {value})")
                     self._bytes(f"{key}.encode()")
                 self._value(type_.members[0], item)
         self.line("out.append(0)")

@@ -109,10 +109,22 @@ def storing(name: str, type_: Type) -> Callable[[Any], Any]:
         case "date":
             return lambda day: day.toordinal() - _EPOCH_DAY
         case "time":
-            return lambda moment: (datetime.combine(_EPOCH, moment, UTC) - _EPOCH) // unit
+            return partial(_since_midnight, unit)
         case "local-timestamp":
-            return lambda moment: (moment.replace(tzinfo=UTC) - _EPOCH) // unit
+            return partial(_since_local_epoch, unit)
     return partial(_since_epoch, unit)
+
+
+def _since_midnight(unit: timedelta, moment: time) -> int:
+    if moment.tzinfo is not None:
+        raise Mismatch(f"{moment} would lose its time zone: remove that, or use a string")
+    return (datetime.combine(_EPOCH, moment, UTC) - _EPOCH) // unit
+
+
+def _since_local_epoch(unit: timedelta, moment: datetime) -> int:
+    if moment.tzinfo is not None:
+        raise Mismatch(f"{moment} would lose its time zone: remove that, or use a timestamp that isn't local")
+    return (moment - _LOCAL_EPOCH) // unit
 
 
 def _since_epoch(unit: timedelta, moment: datetime) -> int:

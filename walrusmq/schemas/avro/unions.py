@@ -1,18 +1,20 @@
-"""Chooses the branch of a union for a value: the first that fits and loses nothing, as fastavro does."""
+"""Chooses the branch of a union for a value: the first that gives it back as it was, or else that fits."""
 
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
 from walrusmq.schemas.avro import logical
-from walrusmq.schemas.avro.binary import write_number
+from walrusmq.schemas.avro.binary import FLOATS, write_number
 from walrusmq.schemas.avro.generating import FAULTS, located
 from walrusmq.schemas.avro.model import Type
+from walrusmq.schemas.avro.rounding import may_round_differently, rounds
 from walrusmq.schemas.avro.values import (
     MAX_CLASSES_PER_TYPE,
     PLAIN_CLASSES,
     Form,
     WrongType,
+    logical_name,
     may_take,
     unknown_field,
     without_objects,
@@ -22,7 +24,6 @@ from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.mismatch import Mismatch
 from walrusmq.schemas.objects import Fields
 
-SIGNIFICAND_BITS = {"float": 24, "double": 53}
 FIELDS_PER_STEP = 8
 """Comparing names is cheaper than writing values."""
 
@@ -46,6 +47,7 @@ class Branches:
         for index, branch in enumerate(union.members):
             if branch.name:
                 self._by_name.setdefault(branch.name, []).append(index)
+        self._may_round = form.is_python and may_round_differently(union)
         self.order: Callable[[Any], list[int]] = lru_cache(MAX_CLASSES_PER_TYPE)(self._order)
         """The branches that may take a value of a class, in the order in which they are tried."""
 
@@ -57,7 +59,7 @@ class Branches:
 
         start = len(out)
         misfits = []
-        for index, content in self._candidates(value):
+        for index, content in self._candidates(value, depth, budget):
             if self._kinds[index] == "record" and isinstance(content, dict):
                 budget.spend(len(content) // FIELDS_PER_STEP)
                 if mismatch := unknown_field(self._union.members[index], self._form, content):
@@ -80,13 +82,13 @@ class Branches:
 
         raise _furthest(misfits) if misfits else wrong_type(self._union, self._form, value)
 
-    def _candidates(self, value: Any) -> list[tuple[int, Any]]:
+    def _candidates(self, value: Any, depth: int, budget: Budget) -> list[tuple[int, Any]]:
         """A value can name its branch: ``(name, value)``, or ``{name: value}`` in JSON."""
         order = self.order(type(value))
-        if type(value) is int and len(order) > 1:
-            order = sorted(order, key=lambda index: _would_round(self._kinds[index], value))
-        elif type(value) is Fields:  # Two records may have the same fields.
+        if type(value) is Fields:  # Two records may have the same fields.
             order = self._by_name.get(value.name) or order
+        if self._may_round and len(order) > 1:
+            order = sorted(order, key=lambda index: rounds(self._union.members[index], value, depth, budget))
 
         bare = [(index, value) for index in order]
         if isinstance(value, tuple) and len(value) == 2 and self._form is Form.PYTHON:
@@ -114,7 +116,11 @@ class Branches:
             return sorted(order, key=lambda index: kinds[index] != "record")
         if "map" in kinds:  # fastavro takes a record only if no map fits.
             order.sort(key=lambda index: kinds[index] == "record")
+        if issubclass(kind, int) and self._form is not Form.DEFAULT:
+            order.sort(key=lambda index: kinds[index] in FLOATS)
         if kind in PLAIN_CLASSES:
+            if kind is not str or self._form.is_python:  # A logical type would give it back as another class.
+                order.sort(key=lambda index: logical_name(members[index], self._form) is not None)
             return [index for index in order if may_take(members[index], self._form, kind)]
         if not issubclass(kind, str):  # Its text is the last resort.
             order.sort(key=lambda index: kinds[index] == "string" and not logical.logical_type(members[index]))
@@ -123,12 +129,3 @@ class Branches:
 
 def _furthest(misfits: list[Mismatch]) -> Mismatch:
     return max(misfits, key=lambda mismatch: len(mismatch.keys))
-
-
-def _would_round(kind: str, number: int) -> bool:
-    """Whether ``kind`` is a floating-point type that can't hold this integer exactly."""
-    if kind not in SIGNIFICAND_BITS:
-        return False
-
-    significant_digits = f"{abs(number):b}".rstrip("0")
-    return len(significant_digits) > SIGNIFICAND_BITS[kind]

@@ -1,6 +1,7 @@
 """Checks and converts what a program gives for a type. The generated code calls this for all but the usual values."""
 
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from enum import Enum, auto
 from functools import lru_cache
 from operator import attrgetter, itemgetter
@@ -12,7 +13,9 @@ from walrusmq.schemas.avro.binary import FLOATS
 from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Type
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.mismatch import Mismatch
+from walrusmq.schemas.numbers import refuse_rounding
 from walrusmq.schemas.objects import (
+    SAME_KEYS,
     Fields,
     as_key,
     as_text,
@@ -113,6 +116,8 @@ def checker(type_: Type, form: Form) -> Callable[[Any], Any]:
     def check(value: Any) -> Any:
         if type(value) not in PLAIN_CLASSES:
             value = _adapted(type_, value if isinstance(value, Enum) else without_objects(value, form))
+        if name == "date" and isinstance(value, datetime):
+            raise Mismatch(f"{value} would lose its time of day: pass its date(), or use a timestamp")
         if name and store and stored_class:
             value = logical.from_json(name, value) if is_parsed else value
             value = store(value) if isinstance(value, stored_class) else value
@@ -121,8 +126,11 @@ def checker(type_: Type, form: Form) -> Callable[[Any], Any]:
     return check
 
 
-def checked_key(form: Form, key: Any) -> Any:
-    return _checked(_KEY, form, as_key(key) if form is Form.OBJECT else key)
+def checked_key(form: Form, key: Any, entries: Mapping[Any, Any]) -> Any:
+    text = _checked(_KEY, form, as_key(key) if form is Form.OBJECT else key)
+    if text in entries and text != key:
+        raise Mismatch(SAME_KEYS)
+    return text
 
 
 _KEY = Type("string")
@@ -148,6 +156,8 @@ def _checked(type_: Type, form: Form, value: Any) -> Any:
                 FLOATS[kind].pack(number := float(value))
             except OverflowError:
                 raise Mismatch(f"{shown(value)} is out of range for {type_}") from None
+            if form.is_python:  # JSON has only one kind of number.
+                refuse_rounding(value, kind)
             return number
         case "int" | "long" if (~value if value < 0 else value).bit_length() >= INTEGER_BITS[kind]:
             raise Mismatch(f"{shown(value)} is out of range for {type_}")

@@ -14,6 +14,7 @@ from walrusmq.schemas.json_schema.node import Node
 from walrusmq.schemas.json_schema.nulls import drop_refused_nulls
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.limits import MAX_DEPTH, MAX_STEPS, LimitExceeded, first_problems
+from walrusmq.schemas.mismatch import Mismatch
 from walrusmq.schemas.objects import is_object, taken_apart
 from walrusmq.schemas.schema import FieldForm, FieldKind, Schema
 
@@ -90,6 +91,8 @@ class JsonSchema(Schema):
             data = self._written(value, as_json).encode()
         except DoesNotFit:
             raise
+        except Mismatch as mismatch:
+            raise DoesNotFit(mismatch.message(self._path)) from None
         except (ValueError, LimitExceeded) as error:
             raise DoesNotFit(f"{self._path} can't be written as JSON: {error}.") from None
         self.decode(data)  # Validate what a reader will get: tuples become lists, and numeric keys become strings.

@@ -11,9 +11,13 @@ from google.protobuf.message import Message
 from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.json_text import step_to
 from walrusmq.schemas.limits import MAX_DEPTH
+from walrusmq.schemas.mismatch import Mismatch
+from walrusmq.schemas.numbers import refuse_rounding
 from walrusmq.schemas.objects import Fields, as_text, is_object, symbol_of, taken_apart
 
 _BUILT_IN = "google.protobuf."
+_FLOATS_INSIDE = {"FloatValue": "float", **dict.fromkeys(("DoubleValue", "Struct", "Value", "ListValue"), "double")}
+"""The built-in messages that store each number as a float."""
 
 
 def with_objects_as_json(message: Any, value: Any, path: str, depth: int = 0) -> Any:
@@ -22,7 +26,10 @@ def with_objects_as_json(message: Any, value: Any, path: str, depth: int = 0) ->
     ``message`` is the value's descriptor. Raises ``DoesNotFit``.
     """
     if is_object(value):
-        return _message_as_json(message, taken_apart(value), path)
+        try:
+            return _message_as_json(message, taken_apart(value), path)
+        except Mismatch as mismatch:
+            raise DoesNotFit(mismatch.message(path)) from None
     if not isinstance(value, dict) or message.full_name.startswith(_BUILT_IN):
         return value
     if depth > MAX_DEPTH:
@@ -80,6 +87,8 @@ def _item_as_json(field: Any, value: Any, path: str) -> Any:
         value = symbol_of(value, field.enum_type.values_by_name) if field.enum_type else value.value
     if field.type == field.TYPE_BYTES and isinstance(value, str):  # Protobuf would take it for base64.
         raise DoesNotFit(f"{path}: expected bytes, got str.")
+    if type(value) is not float and type(value) is not str and (kind := _float_kind(field)):
+        _refuse_rounding(value, kind, path)
 
     if isinstance(value, bytes | bytearray) and (field.type == field.TYPE_BYTES or message is not None):
         return base64.urlsafe_b64encode(value).decode()
@@ -91,6 +100,24 @@ def _item_as_json(field: Any, value: Any, path: str) -> Any:
     if isinstance(value, float) and field.type in (field.TYPE_FLOAT, field.TYPE_DOUBLE):
         return {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}.get(repr(value), value)
     return as_text(value)
+
+
+def _float_kind(field: Any) -> str | None:
+    if field.message_type is not None:
+        return _FLOATS_INSIDE.get(field.message_type.name)
+    return "double" if field.type == field.TYPE_DOUBLE else "float" if field.type == field.TYPE_FLOAT else None
+
+
+def _refuse_rounding(value: Any, kind: str, path: str) -> None:
+    if isinstance(value, dict | list):
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            _refuse_rounding(item, kind, path + step_to(key))
+        return
+
+    try:
+        refuse_rounding(value, kind)
+    except Mismatch as mismatch:
+        raise DoesNotFit(mismatch.message(path)) from None
 
 
 def fields_of(message: Message) -> Any:
