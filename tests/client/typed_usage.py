@@ -1,9 +1,10 @@
 """What users' type checkers must infer. mypy and pyright check this file; nothing runs it."""
 
-from typing import assert_type
+from dataclasses import dataclass
+from typing import Any, assert_type
 
 from walrusmq import Admin, Consumer, Producer, Record, ShareConsumer, ShareRecord, blocking
-from walrusmq.client import RecordMetadata
+from walrusmq.client import RecordMetadata, SchemaDeserializer, SchemaSerializer
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 
@@ -49,6 +50,36 @@ async def with_a_queue() -> None:
         assert_type(raw.getone().value, bytes | None)
         raw.reject(raw.getone())
     ShareConsumer("localhost", "t")  # type: ignore[call-arg]
+
+
+@dataclass
+class Paid:
+    id: int
+
+
+@dataclass
+class Shipped:
+    id: int
+
+
+type Event = Paid | Shipped
+
+
+async def with_classes() -> None:
+    async with Producer(value_serializer=SchemaSerializer("url", Paid | Shipped)) as producer:
+        await producer.send("t", Paid(1))
+    assert_type(SchemaSerializer("url", Event)(Paid(1), "t"), bytes)
+
+    async with Consumer("localhost", "t", value_deserializer=SchemaDeserializer("url", into=Paid | Shipped)) as events:
+        async for record in events:
+            assert_type(record.value, Paid | Shipped | None)
+    with blocking.Consumer[bytes, Event](value_deserializer=SchemaDeserializer("url", into=Event)) as stated:
+        assert_type(stated.getone().value, Paid | Shipped | None)
+    assert_type(SchemaDeserializer("url", into=Event)(b""), Paid | Shipped)
+
+    assert_type(await SchemaDeserializer("url", into=Paid).decode(b""), Paid)
+    assert_type(SchemaDeserializer("url", into=as_text)(b""), str)
+    assert_type(SchemaDeserializer("url")(b""), Any)
 
 
 async def with_a_request() -> None:

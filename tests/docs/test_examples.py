@@ -24,6 +24,7 @@ PRINTED = {
     "job_queue.py": "orca.png: rejected\npuffin.png: resized in attempt 1\n"
     "seal.png: resized in attempt 2\nwalrus.png: resized in attempt 1\n",
     "replay.py": "alone: b'45 minutes ago'\nalone: b'5 minutes ago'\ngroup: b'5 minutes ago'\n",
+    "typed_events.py": "order 1: paid 19.99\norder 1: shipped by sledge\n",
     "word_count.py": "the 4\nwalrus 2\n",
 }
 
@@ -43,7 +44,8 @@ def python(*arguments: str, **environment: str) -> str:
 
 @pytest.mark.parametrize("name", sorted({path.name for path in EXAMPLES.glob("*.py")} - {IN_THE_README}))
 def test_the_program_prints_what_it_should(name: str, walrus: Broker) -> None:
-    assert python(name, KAFKA_BOOTSTRAP_SERVERS=walrus.bootstrap_servers) == PRINTED[name]
+    addresses = {"KAFKA_BOOTSTRAP_SERVERS": walrus.bootstrap_servers, "SCHEMA_REGISTRY_URL": walrus.schema_registry_url}
+    assert python(name, **addresses) == PRINTED[name]
 
 
 def test_the_fastapi_service_passes_its_tests(tmp_path: Path) -> None:

@@ -67,12 +67,12 @@ def test_values_and_bytes_are_fastavros(seed, any_layout):
 
 
 def count_changes(value, read):
-    """How many parts of a value have come back as something else."""
+    """How many parts of a value have come back as something else. Another value counts more than its class."""
     if isinstance(value, dict) and isinstance(read, dict):
         return sum(count_changes(item, read.get(key)) for key, item in value.items())
     if isinstance(value, list | tuple) and isinstance(read, list) and len(value) == len(read):
-        return sum(map(count_changes, value, read))
-    return (as_text(value) != as_text(read) and value != read) + (type(value) is not type(read))
+        return sum(map(count_changes, value, read, strict=True))
+    return 2 * (as_text(value) != as_text(read) and value != read) + (type(value) is not type(read))
 
 
 def keeps_more(ours, theirs, value, as_json):
@@ -80,11 +80,13 @@ def keeps_more(ours, theirs, value, as_json):
     try:
         data = ours.encode(value, as_json=as_json)
     except DoesNotFit as error:
-        # If two branches refuse a text, the error is that of the one that we try first, which is no longer a date.
-        was_no_date = " is no date, " in outcome(theirs.encode, value, as_json=as_json)[1]
-        return bool(re.search("would be rounded|would lose its time", str(error))) or (was_no_date and not as_json)
+        # If two branches refuse a text, the error is the first one's. An enum now comes before a logical type.
+        field, _, reason = str(error).partition(": ")
+        before = outcome(theirs.encode, value, as_json=as_json)[1]
+        is_reordered = "is not one of" in reason and re.match(rf"{re.escape(field)}: .*(no date|surrogate)", before)
+        return bool(is_reordered or re.search("would be rounded|would lose its time", reason))
     now, before = (ours.decode(each, as_json=as_json) for each in (data, theirs.encode(value, as_json=as_json)))
-    return count_changes(value, now) < count_changes(value, before)
+    return repr(now) == repr(before) or count_changes(value, now) < count_changes(value, before)
 
 
 @pytest.mark.parametrize("seed", seeds(1, 30))

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from walrusmq.client.records import Record as Record
     from walrusmq.client.registry.registry import RegistryError as RegistryError
     from walrusmq.client.registry.registry import SchemaRegistry as SchemaRegistry
+    from walrusmq.client.registry.serializers import Digits as Digits
     from walrusmq.client.registry.serializers import SchemaDeserializer as SchemaDeserializer
     from walrusmq.client.registry.serializers import SchemaSerializer as SchemaSerializer
     from walrusmq.client.share.consumer import ShareConsumer as ShareConsumer
@@ -52,6 +53,7 @@ MODULES = {
     "ConnectError": "errors",
     "Consumer": "consumer.consumer",
     "Delivery": "producer.batch",
+    "Digits": "registry.serializers",
     "Fenced": "errors",
     "NotAcknowledged": "errors",
     "OutcomeUnknown": "errors",
@@ -85,6 +87,7 @@ __all__ = [
     "ConnectError",
     "Consumer",
     "Delivery",
+    "Digits",
     "Fenced",
     "NotAcknowledged",
     "OutcomeUnknown",

@@ -128,7 +128,7 @@ class Unreadable(ClientError):
 
 
 class SchemaUnavailable(ClientError):
-    """A consumer can't get a record's schema: the registry is down or refuses the request, or a library is missing.
+    """A client can't get a record's schema: the registry is down or refuses the request, or a library is missing.
 
     The record itself isn't at fault, so the next read tries it again. It is never sent to a dead-letter topic.
     """

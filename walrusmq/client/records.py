@@ -66,7 +66,7 @@ class LoadingSerializer(ABC):
 
     @abstractmethod
     def __call__(self, value: Any, topic: str = "", *, is_key: bool = False) -> bytes:
-        """Serialize, without I/O."""
+        """Serialize. This needs no I/O once the schema is loaded."""
 
 
 def as_bytes(value: object) -> bytes | None:

@@ -6,6 +6,7 @@
 - ``sources`` parses and compares schemas for the registry, with a cache.
 - ``objects`` takes dataclasses and pydantic models apart, and ``building`` builds them from decoded values.
   For that, ``hints`` reads their annotations, and ``conversions`` turns a value into what an annotation names.
+- ``deriving`` writes the schema of such a class, and ``kinds`` chooses a record's class from a union of them.
 - ``numbers`` knows which numbers a float would round.
 - ``mismatch`` is the error that collects the path to a field.
 - ``limits`` has the limits on size, depth and steps that all formats share.

@@ -40,6 +40,11 @@ class Builder:
         first = next(iter(self._parameters))
         return not (first in value and value.keys() <= self._parameters.keys()) and self._takes_as_it_is(value)
 
+    def is_own_record(self, value: Any, name: str | None) -> bool:
+        """Whether a record has the class's name and its field, so that the rest are fields of a newer version."""
+        is_named = name is not None and name.rpartition(".")[2] == self.kind.__name__
+        return is_named and isinstance(value, dict) and next(iter(self._parameters)) in value
+
     def _takes_as_it_is(self, value: Any) -> bool:
         """Whether the first parameter's annotation allows the value."""
         first = next(iter(self._parameters))

@@ -11,8 +11,8 @@ from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
-from functools import cached_property, partial
-from ipaddress import IPv4Address, IPv6Address
+from functools import cached_property, lru_cache, partial
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from itertools import repeat
 from pathlib import Path, PurePath
 from types import NoneType
@@ -24,7 +24,7 @@ from walrusmq.schemas.hints import branches_of, fields_of, origin_of, positional
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.mismatch import Mismatch
-from walrusmq.schemas.objects import SCALARS, Fields, has_fields, is_model
+from walrusmq.schemas.objects import MAX_CACHED_CLASSES, SCALARS, Fields, has_fields, is_model
 
 STEPS_PER_MISMATCH = 4
 """A union's branch that doesn't fit costs more than a value that does, because of its error."""
@@ -36,6 +36,7 @@ _LEAVES: frozenset[type] = frozenset((*SCALARS, bytes, date, datetime, time, Dec
 _FROM_TEXT: dict[type, Callable[[str], Any]] = {
     **{kind: kind.fromisoformat for kind in (date, datetime, time)},
     **{kind: kind for kind in (Decimal, UUID, Path, PurePath, IPv4Address, IPv6Address)},
+    **{kind: kind for kind in (IPv4Interface, IPv6Interface, IPv4Network, IPv6Network)},
 }
 _COLLECTIONS: dict[Any, type] = {
     **dict.fromkeys((list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
@@ -74,6 +75,8 @@ class Conversion:
 
     kept: frozenset[type] = _LEAVES
     """A value of exactly one of these classes stays as it is, so it needs no call."""
+    class_names: frozenset[str] = frozenset()
+    """The names of the classes that a record can become. It is empty if a record can also stay a dict."""
 
     def convert(self, value: Any, budget: Budget) -> Any:
         """Convert a value whose records are `Fields` or dicts. Raises ``ClassMismatch`` and ``LimitExceeded``."""
@@ -82,6 +85,17 @@ class Conversion:
     def narrowed(self, record_name: str | None) -> Conversion:
         """What this conversion comes down to for a value that isn't None."""
         return self
+
+    def among(self, record_name: str, names: frozenset[str]) -> Conversion:
+        """The conversion for a record of a union whose records have these names.
+
+        A class that has the name of another of them is known to be the wrong one.
+        """
+        is_wrong = record_name not in self.class_names and not self.class_names.isdisjoint(names)
+        return _OtherKind(record_name, self.class_names) if is_wrong else self
+
+    def _for_record(self, value: Any) -> Conversion:
+        return self.among(value.name, value.names) if type(value) is _Branch else self
 
     def plan(self, container: type) -> Plan | None:
         """None if only `convert` can tell what becomes of such a list or dict."""
@@ -100,9 +114,46 @@ class _AsDecoded(Conversion):
         return RecordPlan(dict.fromkeys(fields, self), None if self is PLAIN else partial(Fields, name))
 
 
+class _Branch(Fields):
+    """A record that was one of several in a union, which have ``names``."""
+
+    __slots__ = ("names",)
+
+    def __init__(self, name: str, names: frozenset[str], values: Mapping[str, Any]) -> None:
+        super().__init__(name, values)
+        self.names = names
+
+
+class _Named(_AsDecoded):
+    def among(self, record_name: str, names: frozenset[str]) -> Conversion:
+        return _named_among(names)
+
+
+class _NamedAmong(Conversion):
+    def __init__(self, names: frozenset[str]) -> None:
+        self._names = names
+
+    def record_plan(self, name: str, fields: Collection[str], nullable: Collection[str]) -> RecordPlan:
+        return RecordPlan(dict.fromkeys(fields, NAMED), partial(_Branch, name, self._names))
+
+
+_named_among = lru_cache(MAX_CACHED_CLASSES)(_NamedAmong)
+"""A decoder compiles a function for each conversion, so a union that refers to itself must get the same one again."""
+
+
+class _OtherKind(Conversion):
+    kept = frozenset()
+
+    def __init__(self, record_name: str, class_names: frozenset[str]) -> None:
+        self._complaint = f"the record holds a {record_name}, not a {' or a '.join(sorted(class_names))}"
+
+    def convert(self, value: Any, budget: Budget) -> Any:
+        raise ClassMismatch(self._complaint)
+
+
 PLAIN: Conversion = _AsDecoded()
 """Gives dicts, lists and plain values."""
-NAMED: Conversion = _AsDecoded()
+NAMED: Conversion = _Named()
 """Its plans give `Fields` for records, as the input of `Conversion.convert`."""
 
 
@@ -145,7 +196,8 @@ class Conversions:
         """pydantic can't handle the names of enums and records, or unset fields. It does all the rest."""
         branches = [branch for branch in branches_of(hint) if branch is not NoneType]
         if len(branches) != 1:
-            return _InputUnion(self, branches) if any(map(has_fields, branches)) else PLAIN
+            has_parts = any(has_fields(each) or origin_of(each) in (*_COLLECTIONS, *_MAPPINGS) for each in branches)
+            return _InputUnion(self, branches) if has_parts else PLAIN
 
         origin = origin_of(branches[0])
         if getattr(origin, "__pydantic_root_model__", False):
@@ -221,8 +273,11 @@ class _Attempt(Conversion):
     def __init__(self, conversion: Conversion, kept: frozenset[type]) -> None:
         self._conversion = conversion
         self.kept = kept
+        self.class_names = conversion.class_names
 
     def convert(self, value: Any, budget: Budget) -> Any:
+        if (other := self._for_record(value)) is not self:
+            return other.convert(value, budget)
         try:
             return self._conversion.convert(value, budget)
         except ClassMismatch, DoesNotFit:
@@ -321,14 +376,26 @@ class _InputUnion(Conversion):
     def __init__(self, conversions: Conversions, branches: list[Any]) -> None:
         self._to = conversions.to
         self._by_name = {branch.__name__: branch for branch in reversed(branches) if has_fields(branch)}
+        self.class_names = _class_names(branches)
+
+        lists = [branch for branch in branches if origin_of(branch) in _COLLECTIONS]
+        maps = [branch for branch in branches if origin_of(branch) in _MAPPINGS or has_fields(branch)]
+        self._only = {kind: found[0] for kind, found in ((list, lists), (dict, maps)) if len(found) == 1}
+        """The branch for a list or a dict, if there is no choice. Its items may need their names."""
 
     def convert(self, value: Any, budget: Budget) -> Any:
-        return self.narrowed(value.name if isinstance(value, Fields) else None).convert(value, budget)
+        if type(value) in self._only:
+            return self._to(self._only[type(value)], in_model=True).convert(value, budget)
+        name = value.name if isinstance(value, Fields) else None
+        return (self._for_record(value).narrowed(name) if name else PLAIN).convert(value, budget)
 
     def narrowed(self, record_name: str | None) -> Conversion:
         if record_name in self._by_name:
             return self._to(self._by_name[record_name])
-        return PLAIN
+        return self if record_name is None and self._only else PLAIN
+
+    def plan(self, container: type) -> Plan | None:
+        return self._to(self._only[container], in_model=True).plan(container) if container in self._only else None
 
 
 class _Union(Conversion):
@@ -337,11 +404,12 @@ class _Union(Conversion):
         self._by_name = {branch.__name__: branch for branch in reversed(branches) if has_fields(branch)}
         self._branches = [branch for branch in branches if branch is not NoneType]
         self.kept = frozenset(kind for kind in _LEAVES if kind in branches)
+        self.class_names = _class_names(branches)
 
     def convert(self, value: Any, budget: Budget) -> Any:
         if type(value) in self.kept:
             return value
-        if (only := self.narrowed(value.name if isinstance(value, Fields) else None)) is not self:
+        if (only := self._for_record(value).narrowed(value.name if isinstance(value, Fields) else None)) is not self:
             return only.convert(value, budget)
 
         misfits = []
@@ -357,6 +425,12 @@ class _Union(Conversion):
         if record_name in self._by_name:
             return self._to(self._by_name[record_name])
         return self._to(self._branches[0]) if len(self._branches) == 1 else self
+
+
+def _class_names(branches: list[Any]) -> frozenset[str]:
+    if any(origin_of(branch) in (Any, *_MAPPINGS) for branch in branches):
+        return frozenset()
+    return frozenset(branch.__name__ for branch in branches if has_fields(branch))
 
 
 def _rank(value: Any, branch: Any) -> int:
@@ -416,12 +490,15 @@ class _ModelInput(Conversion):
     def __init__(self, conversions: Conversions, kind: type) -> None:
         self._conversions = conversions
         self._kind = kind
+        self.class_names = frozenset((kind.__name__,))
 
     @cached_property
     def _fields(self) -> _ClassFields:
         return _ClassFields.of(self._kind, self._conversions)
 
     def convert(self, value: Any, budget: Budget) -> Any:
+        if type(value) is _Branch and (other := self._for_record(value)) is not self:
+            return other.convert(value, budget)
         return self._fields.converted(dict(value), budget) if isinstance(value, dict) else _unnamed(value)
 
     def record_plan(self, name: str, fields: Collection[str], nullable: Collection[str]) -> RecordPlan | None:
@@ -438,6 +515,7 @@ class _Model(Conversion):
         self._conversions = conversions
         self._kind = kind
         self._validate = partial(kind.model_validate, strict=False)
+        self.class_names = frozenset((kind.__name__,))
 
     @cached_property
     def _input(self) -> Conversion:
@@ -457,12 +535,15 @@ class _Dataclass(Conversion):
     def __init__(self, conversions: Conversions, kind: type) -> None:
         self._conversions = conversions
         self._kind = kind
+        self.class_names = frozenset((kind.__name__,))
 
     @cached_property
     def _fields(self) -> _ClassFields:
         return _ClassFields.of(self._kind, self._conversions)
 
     def convert(self, value: Any, budget: Budget) -> Any:
+        if type(value) is _Branch and (other := self._for_record(value)) is not self:
+            return other.convert(value, budget)
         if not isinstance(value, dict):
             raise _mismatch(self._kind, value)
 

@@ -3,9 +3,10 @@
 import dataclasses
 import inspect
 from annotationlib import Format
+from enum import Enum
 from functools import lru_cache
 from types import NoneType
-from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.objects import MAX_CACHED_CLASSES, is_model
@@ -52,7 +53,7 @@ def _model_fields(kind: Any) -> dict[str, Declared]:
 def _dataclass_fields(kind: type) -> dict[str, Declared]:
     inner_classes = {name: attribute for name, attribute in vars(kind).items() if isinstance(attribute, type)}
     try:
-        hints = get_type_hints(kind, localns={kind.__name__: kind, **inner_classes})
+        hints = get_type_hints(kind, localns={kind.__name__: kind, **inner_classes}, include_extras=True)
     except NameError as error:
         advice = "Define or import it at the top level of the module."
         raise DoesNotFit(f"the annotations of {kind.__name__} can't be read: {error}. {advice}") from None
@@ -75,6 +76,28 @@ def branches_of(hint: Any) -> list[Any]:
         if not isinstance(hint, type) and get_origin(hint) is None and hasattr(hint, inside):
             return branches_of(getattr(hint, inside))
     return [NoneType if hint is None else hint]
+
+
+class Tag(NamedTuple):
+    """A ``Literal`` field whose value tells some classes apart."""
+
+    field: str
+    classes: dict[Any, type]
+
+
+@lru_cache(MAX_CACHED_CLASSES)
+def tag_of(classes: tuple[type, ...]) -> Tag | None:
+    """The first field that is a ``Literal`` in all the classes, with other values in each."""
+    for field in fields_of(classes[0]) if classes else ():
+        hints = [branches_of(fields_of(kind)[field].hint) if field in fields_of(kind) else [] for kind in classes]
+        if not all(len(hint) == 1 and get_origin(hint[0]) is Literal for hint in hints):
+            continue
+
+        pairs = [(choice, kind) for kind, (hint,) in zip(classes, hints, strict=True) for choice in get_args(hint)]
+        by_value = {choice.value if isinstance(choice, Enum) else choice: kind for choice, kind in pairs}
+        if len(by_value) == len(pairs):
+            return Tag(field, by_value)
+    return None
 
 
 def origin_of(hint: Any) -> Any:

@@ -94,6 +94,18 @@ class Schema(ABC):
         With ``as_json``, the result suits ``json.dumps``. Like ``encode``, it raises ``DoesNotFit``.
         """
 
+    @abstractmethod
+    def record_name(self, value: Any, message: str | None) -> str | None:
+        """The name that Confluent's serializers put into a subject. Only in Protobuf do the arguments matter."""
+
+    @abstractmethod
+    def kind_in(self, data: bytes) -> str | None:
+        """The full name of the record, message or title that an encoded value has. Raises ``DoesNotFit``."""
+
+    def has_unnamed_kinds(self) -> bool:
+        """Whether only a value's own fields can say what kind of event it is."""
+        return False
+
     def holds_only_dicts(self) -> bool:
         """Whether `decode` certainly returns a dict."""
         return False

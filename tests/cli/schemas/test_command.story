@@ -15,16 +15,18 @@ $ schemas check orders.avsc -s new
 $ schemas register orders.avsc
 | orders.avsc is in orders-value with id 1
 $ schemas check orders.avsc --json
-| {"subject": "orders-value", "compatible": true, "problems": [], "warnings": []}
+| {"subject": "orders-value", "compatible": true, "problems": [], "warnings": [], "running_consumers": []}
 >>> avro("orders", id="string", day="int")
 $ schemas check orders.avsc
 | orders.avsc is not compatible with orders-value
 |   The new schema can't read data of version 1: orders.id: The reader's string can't read the writer's int (TYPE_MISMATCH). Use a union of both types. Keep the type, or add a field of another name with a default.
 |   The compatibility level is BACKWARD.
 ! Warning: version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same.
+! Warning: running consumers may break too:
+!   version 1 as the reader, orders.id: The reader's int can't read the writer's string.
 = exit 1
 $ schemas check orders.avsc --json
-| {"subject": "orders-value", "compatible": false, "problems": ["The new schema can't read data of version 1: orders.id: The reader's string can't read the writer's int (TYPE_MISMATCH). Use a union of both types. Keep the type, or add a field of another name with a default.", "The compatibility level is BACKWARD."], "warnings": ["version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same."]}
+| {"subject": "orders-value", "compatible": false, "problems": ["The new schema can't read data of version 1: orders.id: The reader's string can't read the writer's int (TYPE_MISMATCH). Use a union of both types. Keep the type, or add a field of another name with a default.", "The compatibility level is BACKWARD."], "warnings": ["version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same."], "running_consumers": ["version 1 as the reader, orders.id: The reader's int can't read the writer's string."]}
 ! Warning: version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same.
 = exit 1
 >>> avro("orders", id="long"); file("audit.schema.json", '{\n\t"type": "object"\n}')
@@ -90,11 +92,15 @@ $ schemas check order.proto
 |   money.proto: The compatibility level is BACKWARD.
 |   line.proto: version 1, Money.cents: the reader has string where the writer has int32 (FIELD_SCALAR_KIND_CHANGED). Keep the field as it was, and add another with a new number.
 |   version 1, Money.cents: the reader has string where the writer has int32 (FIELD_SCALAR_KIND_CHANGED). Keep the field as it was, and add another with a new number.
+! Warning: running consumers may break too:
+!   version 1 as the reader, Money.cents: the reader has int32 where the writer has string
 = exit 1
 >>> proto("money", "int32 cents", "int32 more"); proto("order", "string id", "Money sum", "Line line", imports=["money", "line"])
 $ schemas check order.proto
 | order.proto is not compatible with order-value
 |   version 1, Order.id: the reader has string where the writer has int32 (FIELD_SCALAR_KIND_CHANGED). Keep the field as it was, and add another with a new number.
+! Warning: running consumers may break too:
+!   version 1 as the reader, Order.id: the reader has int32 where the writer has string
 = exit 1
 >>> async def level(name):
 ...     await registry.request("PUT", "/config/order-value", {"compatibility": name})
@@ -103,21 +109,29 @@ $ schemas check order.proto
 | order.proto is not compatible with order-value
 |   version 1, Order.id: the reader has string where the writer has int32 (FIELD_SCALAR_KIND_CHANGED). Keep the field as it was, and add another with a new number.
 |   version 1, Order.id: the reader has int32 where the writer has string (FIELD_SCALAR_KIND_CHANGED). Keep the field as it was, and add another with a new number.
+! Warning: running consumers may break too:
+!   version 1 as the reader, Order.id: the reader has int32 where the writer has string
 = exit 1
 >>> level("FORWARD")
 $ schemas check order.proto
 | order.proto is not compatible with order-value
 |   version 1, Order.id: the reader has int32 where the writer has string (FIELD_SCALAR_KIND_CHANGED). Keep the field as it was, and add another with a new number.
+! Warning: running consumers may break too:
+!   version 1 as the reader, Order.id: the reader has int32 where the writer has string
 = exit 1
 >>> level("NONE")
 $ schemas check order.proto
 | order.proto is compatible with order-value
+! Warning: running consumers may break. Deploy the consumers before the producers:
+!   version 1 as the reader, Order.id: the reader has int32 where the writer has string
 >>> avro("other", id="int")
 $ schemas register other.avsc
 | other.avsc is in other-value with id 4
 $ schemas check order.proto -s other-value
 | order.proto is not compatible with other-value
 |   version 1 is AVRO, and this is PROTOBUF
+! Warning: running consumers may break too:
+!   version 1 is AVRO, and this is PROTOBUF
 = exit 1
 
 ## Records are encoded and decoded

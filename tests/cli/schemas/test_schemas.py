@@ -5,6 +5,7 @@ import json
 import re
 import shlex
 import ssl
+import sys
 from base64 import b64encode
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from support.processes.broker_process import free_address
 from walrusmq.certificates import make_certificates
 from walrusmq.cli import main
 from walrusmq.cli.connecting import registries
-from walrusmq.client import SchemaRegistry
+from walrusmq.client import SchemaRegistry, SchemaSerializer
 from walrusmq.schemas import formats
 from walrusmq.testing import Broker
 
@@ -309,3 +310,88 @@ def test_a_logical_type_that_old_records_dont_survive_fails_the_check_and_can_be
     write("long", "none")
     code, _, errors = run("schemas check orders.avsc")
     assert (code, errors[:9]) == (0, "Warning: ")
+
+
+EVENTS = """
+from dataclasses import dataclass
+from decimal import Decimal
+
+def paid(fields):
+    exec(f"@dataclass\\nclass Paid:\\n id: int\\n {fields}", globals(), made := {})
+    return made["Paid"]
+
+Paid, Longer, Stricter = paid("note: str"), paid("note: str; tries: int = 0"), paid("note: str; tries: int")
+Looser, Priced = paid("note: str | None"), paid("amount: Decimal")
+
+@dataclass
+class Shipped:
+    id: int
+
+type Event = Paid | Shipped
+"""
+
+
+@pytest.fixture
+def events(run):
+    Path("shop_events.py").write_text(EVENTS)
+    yield
+    sys.modules.pop("shop_events", None)
+
+
+@pytest.mark.parametrize("kind", ["AVRO", "JSON"])
+def test_a_class_is_registered_and_checked_as_its_serializer_would(walrus, run, events, kind):
+    options = f"--subject orders-value --type {kind}"
+    assert run(f"schemas register shop_events:Paid {options}")[:2] == (
+        0,
+        "shop_events:Paid is in orders-value with id 1\n",
+    )
+    paid = sys.modules["shop_events"].Paid
+    assert SchemaSerializer(walrus.schema_registry_url, paid, schema_type=kind, auto_register=False)(
+        paid(1, ""), "orders"
+    )
+
+    assert run(f"schemas check shop_events:Longer {options}")[::2] == (0, "")
+    code, output, errors = run(f"schemas check shop_events:Stricter {options}")
+    assert (code, "Paid.tries" in output, errors) == (1, True, "")
+
+
+@pytest.mark.parametrize("kind", ["AVRO", "JSON"])
+def test_the_check_says_if_running_consumers_would_break(run, events, kind):
+    options = f"--subject orders-value --type {kind}"
+    run(f"schemas register shop_events:Paid {options}")
+
+    code, _, errors = run(f"schemas check shop_events:Looser {options}")
+    assert code == 0
+    assert re.match(r"Warning: running consumers may break\. Deploy .*\n  version 1 as the reader, Paid\.note", errors)
+    assert len(json.loads(run(f"schemas check shop_events:Looser {options} --json")[1])["running_consumers"]) == 1
+
+    code, _, errors = run(f"schemas check shop_events:Shipped {options}")
+    assert (code, errors.splitlines()[0]) == (1, "Warning: running consumers may break too:")
+
+
+def test_the_check_says_that_running_consumers_lack_a_new_kind(run, events):
+    code, _, errors = run("schemas check shop_events:Shipped --subject orders-Shipped")
+    assert (code, "Shipped is a new kind of event" in errors) == (0, True)
+    assert run("schemas check shop_events:Shipped --subject shipments-value")[::2] == (0, "")
+
+
+def test_a_union_is_registered_for_a_whole_topic(run, events):
+    assert run("schemas register shop_events:Event --subject orders-value")[0] == 0
+    assert [each["name"] for each in json.loads(run("schemas show orders-value")[1])] == ["Paid", "Shipped"]
+
+
+@pytest.mark.parametrize(
+    ("words", "complaint"),
+    [
+        ("shop_events:Paid", "add --subject TOPIC-value, or --subject TOPIC-Paid"),
+        ("shop_event:Paid -s a", "can't import shop_event: ModuleNotFoundError"),
+        ("shop_events:Payed -s a", "has no Payed"),
+        ("shop_events:paid -s a", "is no dataclass"),
+        ("shop_events:Event -s orders-Paid", "name one class"),
+        ("shop_events:Priced -s a", "Paid.amount: Avro must know a decimal's digits"),
+        ("shop_events:Paid -s a --type protobuf", "AVRO or JSON"),
+    ],
+)
+def test_a_class_that_gives_no_schema_is_explained(run, events, words, complaint):
+    code, _, errors = run(f"schemas register {words}")
+    assert (code, complaint in " ".join(errors.split())) == (1, True), errors

@@ -56,6 +56,7 @@ class Client:
 
 #: What has to be on the path, by toolchain.
 TOOLS = {
+    "avro": ("java", "javac", "mvn"),
     "connect": ("java", "mvn"),
     "connectors": ("java", "mvn"),
     "exactly_once": ("java", "javac", "mvn", "go"),

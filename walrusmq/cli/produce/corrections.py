@@ -61,7 +61,7 @@ class Corrections:
             return stored
 
         # The id stays where it was. If that is a header, it also has the first bytes of a Protobuf payload.
-        message = {"message": schema.message_in(framed.payload)} if hasattr(schema, "message_in") else {}
+        message = {"message": schema.kind_in(framed.payload)} if hasattr(schema, "serialized") else {}
         payload: bytes = schema.encode(wanted, as_json=True, **message)
         id_bytes = len(stored) - len(framed.payload)
         return stored[:id_bytes] + payload if id_bytes >= 0 else payload[-id_bytes:]

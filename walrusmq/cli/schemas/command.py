@@ -39,11 +39,6 @@ def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str 
     return subject
 
 
-def _subject_of(file: Path) -> str:
-    """The default subject: ``orders-value`` for ``orders.avsc``, and also for ``orders.schema.json``."""
-    return f"{file.stem.removesuffix('.schema')}-value"
-
-
 def _options(function: Command) -> Command:
     """Add the registry's options, and name them if it can't be reached."""
 
@@ -65,9 +60,8 @@ def _options(function: Command) -> Command:
 
 def _file_options(function: Command) -> Command:
     types = click.Choice(("AVRO", "JSON", "PROTOBUF"), case_sensitive=False)
-    function = click.option("--type", "kind", type=types, help="The schema's format. Default: detected from the file.")(
-        _options(function)
-    )
+    about_types = "The schema's format. Default: detected from the file, or AVRO for a class."
+    function = click.option("--type", "kind", type=types, help=about_types)(_options(function))
     function = click.option("-s", "--subject", callback=_subject, help="Default: NAME-value for NAME.avsc.")(function)
     return click.argument("file", type=ExpandedPath(dir_okay=False, path_type=Path))(function)
 
@@ -108,14 +102,16 @@ async def show(subject: str, version: int | None, as_json: bool) -> None:
 @schemas.command("register")
 @_file_options
 async def register(file: Path, subject: str | None, kind: str | None, as_json: bool) -> None:
-    """Register a file, and the files that it imports."""
+    """Register a file, and the files that it imports.
+
+    FILE may also be module:Class, for the schema of a dataclass or a pydantic model. That needs --subject, and imports
+    the module.
+    """
+    from walrusmq.cli.schemas.sources import read_source
     from walrusmq.client.registry.imports import Imports
-    from walrusmq.client.registry.schema_files import read_schema
 
     registry = _registry()
-    subject = subject or _subject_of(file)
-    with schema_errors():
-        read = read_schema(file, kind)
+    subject, read = read_source(file, subject, kind)
     schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read))
     show_result(as_json, {"subject": subject, "id": schema_id}, f"{file} is in {subject} with id {schema_id}")
 
@@ -127,16 +123,19 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
 
     Nothing is registered. An unknown subject passes if you name it with --subject, and is otherwise an error.
 
+    FILE may also be module:Class, for the schema of a dataclass or a pydantic model. That needs --subject, and imports
+    the module.
+
+    It warns if consumers that still expect the latest version couldn't read the new records.
+
     Unlike a registry, it also fails if old records don't survive a changed logical type of Avro, as when a date
     becomes a timestamp. `schemas register` takes such a file all the same.
     """
     from walrusmq.cli.schemas.compatibility import Check
-    from walrusmq.client.registry.schema_files import read_schema
+    from walrusmq.cli.schemas.sources import read_source
 
     registry = _registry()
-    name = subject or _subject_of(file)
-    with schema_errors():
-        read = read_schema(file, kind)
+    name, read = read_source(file, subject, kind)
     is_new = not await registry.has(name)
     if is_new and subject is None:  # a wrongly guessed subject would make every schema pass
         raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
@@ -146,16 +145,22 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
         problems = await checking.problems(name, read)
     breaking, warnings = ([], []) if is_new else await checking.logical_changes(name, read)
     problems += breaking
+    with schema_errors():
+        for_consumers = checking.as_new_kind(name, read) if is_new else await checking.for_running_consumers(name, read)
 
     told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
-    show_result(
-        as_json, {"subject": name, "compatible": not problems, "problems": problems, "warnings": warnings}, told
-    )
+    found = {"problems": problems, "warnings": warnings, "running_consumers": for_consumers}
+    show_result(as_json, {"subject": name, "compatible": not problems, **found}, told)
     if not as_json:
         for problem in problems:
             tell(f"  {problem}")
     for warning in warnings:
         tell(f"Warning: {warning}", err=True)
+    if for_consumers and not as_json:
+        advice = " too" if problems else ". Deploy the consumers before the producers"
+        tell(f"Warning: running consumers may break{advice}:", err=True)
+        for problem in for_consumers:
+            tell(f"  {problem}", err=True)
     return FAILED if problems else 0
 
 

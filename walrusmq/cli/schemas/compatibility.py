@@ -1,5 +1,6 @@
 """Checks a schema file's compatibility for ``walrusmq schemas check``, without registering it or its imports."""
 
+import json
 from typing import Any
 
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
@@ -9,6 +10,10 @@ from walrusmq.schemas.avro.logical_changes import RULE
 from walrusmq.schemas.errors import InvalidSchema, Problem
 from walrusmq.schemas.formats import MissingExtra, schema_class
 from walrusmq.schemas.schema import Schema
+
+
+def _opened(schema: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in schema.items() if key != "additionalProperties" or value is not False}
 
 
 class Check:
@@ -55,6 +60,26 @@ class Check:
             problems.append(f"the logical types can't be compared: {error}")
 
         return problems, warnings
+
+    async def for_running_consumers(self, subject: str, file: SchemaFile) -> list[str]:
+        """Why a consumer that expects the subject's latest version may fail on this file's records."""
+        try:
+            _, version, _, text = await self._registry.version(subject)
+            if text.schema_type != file.schema_type:
+                return [f"version {version} is {text.schema_type}, and this is {file.schema_type}"]
+            if text.schema_type == "JSON":  # A consumer validates with the record's schema, and ignores new fields.
+                text = text._replace(text=json.dumps(json.loads(text.text, object_hook=_opened)))
+            problems = (await parsed(self._registry, text)).problems(self._parse(file))
+        except (RegistryError, ValueError, MissingExtra) as error:
+            return [f"the versions can't be compared: {error}"]
+        return [f"version {version} as the reader, {problem.field}: {problem.reason}" for problem in problems]
+
+    def as_new_kind(self, subject: str, file: SchemaFile) -> list[str]:
+        """The same for a new subject. If it is named after its record, its topic may have other kinds already."""
+        name = None if file.schema_type == "PROTOBUF" else self._parse(file).record_name(None, None)
+        if name is None or not f"-{subject}".endswith(f"-{name}"):
+            return []
+        return [f"{name} is a new kind of event, which a consumer can't read until its union has that class"]
 
     async def _changes_since(self, subject: str, version: int, file: SchemaFile) -> list[Problem]:
         text = (await self._registry.version(subject, version)).schema

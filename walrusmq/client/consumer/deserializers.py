@@ -33,7 +33,7 @@ class LoadingDeserializer(ABC):
 
     @abstractmethod
     def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Any:
-        """Deserialize, without I/O."""
+        """Deserialize. This needs no I/O once the schema is loaded."""
 
 
 class Deserializers:
@@ -129,7 +129,7 @@ class Deserializers:
                 break
             try:
                 presented.append(self.of_one(record))
-            except Unreadable:
+            except Unreadable, SchemaUnavailable:
                 if not presented:
                     raise
                 break
@@ -139,7 +139,7 @@ class Deserializers:
         return presented
 
     def of_one(self, record: Record[Any, Any]) -> Record[Any, Any]:
-        """Deserialize a record. Raises Unreadable."""
+        """Deserialize a record. Raises Unreadable and SchemaUnavailable."""
         if self._key is None and self._value is None:
             return record
         if self.lock is None:
@@ -154,6 +154,8 @@ class Deserializers:
                 key = self._loading_key(key, headers, is_key=True) if self._loading_key else self._key(key)
             if value is not None and self._value is not None:
                 value = self._loading_value(value, headers) if self._loading_value else self._value(value)
+        except SchemaUnavailable:  # The user's function has called a SchemaDeserializer.
+            raise
         except Exception as error:
             raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}", record) from error
         return tuple.__new__(Record, (topic, partition, offset, timestamp, key, value, headers))

@@ -3,7 +3,7 @@
 import json
 import re
 from base64 import b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import islice
@@ -39,14 +39,20 @@ class SchemaFile:
     imports: dict[str, SchemaFile]
 
 
-def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> SchemaFile:
-    """The schema in a file, a text, a dict or a generated Protobuf class. Raises InvalidSchema."""
+def schema_from(source: str | PathLike[str] | Mapping[str, Any] | Sequence[Any] | type) -> SchemaFile:
+    """The schema in a file, a text, a dict, a union's list or a generated Protobuf class. Raises InvalidSchema."""
     if isinstance(source, type):
         if (descriptor := getattr(source, "DESCRIPTOR", None)) is None:
             raise InvalidSchema(f"{source.__name__} isn't a generated Protobuf class: pass a schema's file or text")
         return _read_generated_file(descriptor.file, {})
 
-    text = json.dumps(dict(source)) if isinstance(source, Mapping) else source
+    text: object = source
+    if isinstance(source, Mapping | list | tuple):
+        if not isinstance(source, Mapping) and any(isinstance(branch, type) for branch in source):
+            raise InvalidSchema("several classes are given as their union, such as Paid | Shipped, and not as a list")
+        text = json.dumps(dict(source) if isinstance(source, Mapping) else source)
+    if not isinstance(text, str | PathLike):
+        raise InvalidSchema(f"a schema is a file's path, a text, a dict or a list, and not {type(source).__name__}")
     if not isinstance(text, str) or not any(mark in text for mark in '{"\n'):
         return read_schema(Path(text), None)
 
@@ -55,17 +61,14 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
     return SchemaFile(UNNAMED, text, _type_of(_json(UNNAMED, text)) if is_json else "PROTOBUF", {})
 
 
-def avro_schema_from(source: object) -> SchemaFile:
+def avro_schema_from(source: Any) -> SchemaFile:
     """Like `schema_from`, but what is valid as Avro is Avro. It also takes the objects of other libraries."""
     if isinstance(getattr(source, "schema_str", None), str):  # confluent-kafka's Schema
-        source = source.schema_str  # type: ignore[attr-defined]
+        source = source.schema_str
     elif type(source).__module__ == "avro.schema":
         source = str(source)
-    elif isinstance(source, list | tuple) or (isinstance(source, str) and source in AVRO_PRIMITIVES):
+    elif isinstance(source, str) and source in AVRO_PRIMITIVES:
         source = json.dumps(source)
-
-    if not isinstance(source, str | PathLike | Mapping | type):
-        raise InvalidSchema(f"a schema is a file's path, a text, a dict or a list, and not {type(source).__name__}")
 
     file = schema_from(source)
     content = _json(file.path, file.text) if file.schema_type == "JSON" else None

@@ -1,32 +1,44 @@
 """Serializers and deserializers that use a schema registry. They use the same wire format as Confluent's."""
 
+import asyncio
 import threading
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
 from os import PathLike
-from typing import Any, NamedTuple, Never
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Never, TypeAliasType, overload
 from uuid import UUID
 
 from walrusmq.client.consumer.deserializers import HeaderPairs, LoadingDeserializer
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import ClientError, SchemaUnavailable
 from walrusmq.client.records import LoadingSerializer
 from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
-from walrusmq.client.registry.schema_files import SchemaFile, avro_schema_from, parse_file, schema_from
+from walrusmq.client.registry.schema_files import SchemaFile, avro_schema_from, parse_file
+from walrusmq.client.registry.subjects import Subjects, SubjectStrategy
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing import clocks
 from walrusmq.schemas.building import Builder
+from walrusmq.schemas.deriving.digits import Digits as Digits
 from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.formats import require
 from walrusmq.schemas.framing import frame, unframe
+from walrusmq.schemas.hints import branches_of
+from walrusmq.schemas.kinds import Kinds, classes_in, message_of
 from walrusmq.schemas.objects import has_fields
 from walrusmq.schemas.schema import FieldForm, Schema
+
+if TYPE_CHECKING:  # Only overloads name it. It is in typing from Python 3.15 on.
+    from typing_extensions import TypeForm
 
 MAX_LOADED_SCHEMAS = 10_000
 """The size of a deserializer's cache. It is large enough that no schema is evicted between its loading and its use."""
 UNKNOWN_FOR_S = 10.0
 """How long a deserializer believes that the registry lacks a schema."""
 DESERIALIZERS_CALL = "SchemaDeserializer(url, into=Order, reader_schema=schema)"
+DIRECT_CALL = "a deserializer takes the bytes of a key or value that isn't None, and then the record's headers"
+
+type SchemaSource = str | PathLike[str] | Mapping[str, Any] | Sequence[Any]
 
 
 class Loaded(NamedTuple):
@@ -37,9 +49,17 @@ class Loaded(NamedTuple):
     schema: Any
 
 
-def _message_of(generated: object) -> str | None:
-    """The full name of a generated Protobuf class, or of an instance's class."""
-    return getattr(getattr(generated, "DESCRIPTOR", None), "full_name", None)
+def _has_running_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def _wait_for(loading: Coroutine[Any, Any, None]) -> None:
+    """With a factory, the runner leaves the thread's own event loop as it is."""
+    asyncio.run(loading, loop_factory=asyncio.new_event_loop)
 
 
 def _registry_from(registry: str | SchemaRegistry, right_call: str) -> SchemaRegistry:
@@ -64,13 +84,19 @@ async def _parse_schema(registry: SchemaRegistry, text: SchemaText, count_map_en
 class SchemaSerializer(LoadingSerializer):
     """A producer's ``key_serializer`` or ``value_serializer`` for Avro, JSON Schema and Protobuf.
 
-    Values may be dicts, dataclasses, pydantic models or instances of generated Protobuf classes.
+    Values may be dicts, dataclasses, pydantic models or instances of generated Protobuf classes. You can also call
+    it yourself, as ``serializer(value, topic)`` or ``await serializer.encode(value, topic)``.
 
     Args:
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
-        schema: A file's path, a schema's text, a dict, or a generated Protobuf class. The default is the version that
-            is the subject's latest when the first record is sent.
-        subject: The schema's subject. The default is ``TOPIC-value`` or ``TOPIC-key``.
+        schema: A dataclass or a pydantic model, which gives its own schema, a generated Protobuf class, or a union of
+            classes. Or else a file's path, a schema's text, a dict or an Avro union's list. The default is the version
+            that is the subject's latest when the first record is sent.
+        schema_type: The format of the schema that a dataclass or a model gives. The default is Avro.
+        subject: One subject for all topics and values.
+        subject_strategy: How the subject is named otherwise. ``"topic"`` gives ``TOPIC-value`` or ``TOPIC-key``,
+            ``"record"`` the record's name, and ``"topic_record"`` gives ``TOPIC-NAME``. The default is the last for a
+            union of classes, and the first for anything else.
         auto_register: Whether to register the schema and its imports before a topic's first record. If False, they must
             be registered already.
         message: The Protobuf message that dicts and objects are encoded as. The default is the top-level message with
@@ -82,51 +108,56 @@ class SchemaSerializer(LoadingSerializer):
     def __init__(
         self,
         registry: str | SchemaRegistry,
-        schema: str | PathLike[str] | Mapping[str, Any] | type | None = None,
+        schema: SchemaSource | type | UnionType | TypeAliasType | None = None,
         *,
+        schema_type: Literal["AVRO", "JSON"] | None = None,
         subject: str | None = None,
+        subject_strategy: SubjectStrategy | None = None,
         auto_register: bool = True,
         message: str | None = None,
         count_map_entries: bool | None = None,
     ) -> None:
         self._registry = _registry_from(registry, "SchemaSerializer(url, schema)")
-        self._file = None if schema is None else schema_from(schema)
-        if self._file is not None:
-            require(self._file.schema_type)
-        self._subject = subject
+        self._message = message or message_of(schema)
+        self._subjects = Subjects(
+            schema, schema_type=schema_type, subject=subject, strategy=subject_strategy, message=self._message
+        )
+        for file in filter(None, self._subjects.files.values()):
+            require(file.schema_type)
         self._auto_register = auto_register
-        self._message = message or _message_of(schema)
         self._count_map_entries = count_map_entries
         self._loaded: dict[str, Loaded] = {}
         self._loaded_for_class: dict[tuple[str, str | None], Loaded] = {}
         """The schema for each subject and Protobuf class. A nested message that follows a map may need its own id."""
 
-    def _subject_of(self, topic: str, is_key: bool) -> str:
-        return self._subject or f"{topic}-{'key' if is_key else 'value'}"
-
     async def load(self, topic: str, *, is_key: bool = False) -> None:
-        """Register or find a topic's schema, unless that is done. You need this only before ``send_nowait``."""
-        subject = self._subject_of(topic, is_key)
-        if subject in self._loaded:
-            return
-        if self._file is None:
+        """Register or find a topic's schemas, unless that is done. You need this only before ``send_nowait``."""
+        for name, file in self._subjects.files.items():
+            if (subject := self._subjects.subject_of(topic, is_key, name)) not in self._loaded:
+                await self._load_subject(subject, file)
+
+    async def _load_subject(self, subject: str, file: SchemaFile | None) -> None:
+        if file is None:
             _, _, schema_id, text = await self._registry.version(subject)
             loaded = await self._with_agreed_position(subject, await self._parse(schema_id, text), self._message)
         else:
-            loaded = await self._load_file(subject, self._file)
+            loaded = await self._load_file(subject, file)
         if self._message is not None and (schema_type := loaded.text.schema_type) != "PROTOBUF":
             raise InvalidSchema(f"only Protobuf has messages, and the type of {subject} is {schema_type}")
         self._loaded[subject] = loaded
 
     def _field_forms(self, topic: str) -> dict[str, FieldForm]:
         """The fields of a topic's loaded schema, for the command line."""
-        schema: Schema = self._loaded[self._subject_of(topic, is_key=False)].schema
+        schema: Schema = self._loaded[self._subjects.subject_of(topic, is_key=False)].schema
         return schema.field_forms(self._message)
 
     async def _load_for(self, value: Any, topic: str, *, is_key: bool = False) -> None:
-        await self.load(topic, is_key=is_key)
-        subject = self._subject_of(topic, is_key)
-        message = _message_of(value)
+        subjects = self._subjects
+        name = "" if subjects.is_plain else subjects.name_of(value)
+        if (subject := subjects.subject_of(topic, is_key, name)) not in self._loaded:
+            await self._load_subject(subject, subjects.file_of(name))
+
+        message = message_of(value)
         key = subject, message
         if message not in (None, self._message) and key not in self._loaded_for_class:
             self._loaded_for_class[key] = await self._with_agreed_position(subject, self._loaded[subject], message)
@@ -185,16 +216,39 @@ class SchemaSerializer(LoadingSerializer):
         return Loaded(schema_id, text, await _parse_schema(self._registry, text, self._count_map_entries))
 
     def __call__(self, value: Any, topic: str = "", *, is_key: bool = False, as_json: bool = False) -> bytes:
-        """Encode a value, without I/O. With ``as_json``, the value is in the form that ``json.loads`` returns."""
-        loaded = self._loaded.get(subject := self._subject_of(topic, is_key))
-        if loaded is None:
-            raise ClientError(f"the schema isn't loaded: use send(), or first await serializer.load({topic!r})")
+        """Encode a value. With ``as_json``, it is in the form that ``json.loads`` returns.
+
+        The first call for a subject waits for the registry. In a running event loop, it raises SchemaUnavailable
+        instead: use `encode` there.
+        """
+        subjects = self._subjects
+        subject = subjects.subject_of(topic, is_key, "" if subjects.is_plain else subjects.checked_name_of(value))
+        if (loaded := self._loaded.get(subject)) is None:
+            self._require_topic(topic)
+            if _has_running_loop():
+                raise SchemaUnavailable(
+                    "the schema isn't loaded, and waiting for it would block the event loop: use send(),"
+                    f" await serializer.encode(value, {topic!r}), or first await serializer.load({topic!r})"
+                )
+            _wait_for(self._load_for(value, topic, is_key=is_key))
+            loaded = self._loaded[subject]
+
         if self._loaded_for_class:
-            loaded = self._loaded_for_class.get((subject, _message_of(value)), loaded)
+            loaded = self._loaded_for_class.get((subject, message_of(value)), loaded)
         schema_id, _, schema = loaded
         if self._message is None:
             return frame(schema_id, schema.encode(value, as_json=as_json))
         return frame(schema_id, schema.encode(value, message=self._message))
+
+    async def encode(self, value: Any, topic: str = "", *, is_key: bool = False) -> bytes:
+        """Encode a key or value outside a producer. Raises DoesNotFit and RegistryError."""
+        self._require_topic(topic)
+        await self._load_for(value, topic, is_key=is_key)
+        return self(value, topic, is_key=is_key)
+
+    def _require_topic(self, topic: str) -> None:
+        if not isinstance(topic, str) or (not topic and self._subjects.needs_topic):
+            raise TypeError('the second argument is the name of the topic, as in serializer(value, "orders")')
 
 
 class Unknown(NamedTuple):
@@ -213,16 +267,18 @@ def _parse_reader(file: SchemaFile) -> Schema:
     return parse_file(file)
 
 
-class SchemaDeserializer(LoadingDeserializer):
+class SchemaDeserializer[T = Any](LoadingDeserializer):
     """A consumer's ``key_deserializer`` or ``value_deserializer``. It reads each record with the schema that it names.
 
     A record that names no known schema, or doesn't fit it, is `Unreadable`. If the registry is down, the consumer
-    waits as it does for brokers, and then raises SchemaUnavailable.
+    waits as it does for brokers, and then raises SchemaUnavailable. You can also call it yourself, as
+    ``deserializer(data)`` or ``await deserializer.decode(data)``.
 
     Args:
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
         into: A dataclass, a pydantic model, a generated Protobuf class, or a function that converts each decoded value.
-            By default, values are dicts, lists and other plain types.
+            With a union of classes, each record becomes the one with its name, or else is `Unreadable`. By default,
+            values are dicts, lists and other plain types.
         misplaced: Never give these. They are refused with the remedy, since Confluent's classes have another order.
         count_map_entries: Matters only for a nested Protobuf message that is declared after a ``map<K, V>``. A record
             identifies its message by position, and each map declares a hidden message for its entries. Pass True if the
@@ -233,23 +289,49 @@ class SchemaDeserializer(LoadingDeserializer):
             that it lacks. It isn't registered.
     """
 
+    if TYPE_CHECKING:
+
+        @overload
+        def __init__(
+            self,
+            registry: str | SchemaRegistry,
+            into: Callable[..., T] | None = None,
+            *,
+            count_map_entries: bool | None = None,
+            reader_schema: SchemaSource | None = None,
+        ) -> None: ...
+
+        @overload
+        def __init__(
+            self,
+            registry: str | SchemaRegistry,
+            into: TypeForm[T],
+            *,
+            count_map_entries: bool | None = None,
+            reader_schema: SchemaSource | None = None,
+        ) -> None: ...
+
     def __init__(
         self,
         registry: str | SchemaRegistry,
-        into: Callable[..., Any] | None = None,
+        into: Any = None,
         *misplaced: Never,
         count_map_entries: bool | None = None,
-        reader_schema: str | PathLike[str] | Mapping[str, Any] | Sequence[Any] | None = None,
+        reader_schema: SchemaSource | None = None,
     ) -> None:
         self._registry = _registry_from(registry, DESERIALIZERS_CALL)
-        if misplaced or not (into is None or callable(into)):
+        classes = classes_in(into)
+        if classes is None and has_fields(aliased := branches_of(into)[0]):
+            into = aliased
+        if misplaced or not (into is None or classes or callable(into)):
             raise TypeError(
-                f"the second argument is a class or a function, and the others need names: {DESERIALIZERS_CALL}."
-                " Unlike Confluent's from_dict, a function gets only the value"
+                "the second argument is a class or a function, or a union of classes, and the others need names:"
+                f" {DESERIALIZERS_CALL}. Unlike Confluent's from_dict, a function gets only the value"
             )
 
         self._reader = None if reader_schema is None else _parse_reader(avro_schema_from(reader_schema))
-        self._into = into
+        self._into: Any = into
+        self._kinds = Kinds(classes) if classes else None
         self._is_generated = hasattr(into, "DESCRIPTOR")
         self._count_map_entries = count_map_entries
         self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None
@@ -284,9 +366,16 @@ class SchemaDeserializer(LoadingDeserializer):
         schema = await _parse_schema(self._registry, text, self._count_map_entries)
         return schema if self._reader is None else schema.read_as(self._reader)
 
-    def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False, as_json: bool = False) -> Any:
-        """Decode a key or value whose schema is loaded, without I/O. Raises DoesNotFit."""
-        framed = unframe(data, headers, is_key=is_key)
+    def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False, as_json: bool = False) -> T:
+        """Decode a key or value. Raises DoesNotFit, and SchemaUnavailable if the registry fails.
+
+        The first call for a schema waits for the registry. In a running event loop, it raises SchemaUnavailable
+        instead: use `decode` there.
+        """
+        try:
+            framed = unframe(data, headers, is_key=is_key)
+        except TypeError as error:
+            raise TypeError(f"{DIRECT_CALL}, and got {type(data).__name__} and {type(headers).__name__}") from error
         if framed is None:
             raise DoesNotFit("it names no schema: it was written without a registry's serializer")
 
@@ -294,25 +383,53 @@ class SchemaDeserializer(LoadingDeserializer):
         try:
             schema = self._loaded[named]
         except KeyError:
-            raise ClientError(f"schema {named} isn't loaded: await deserializer.decode(data) instead") from None
+            schema = self._load_now(named)
         if isinstance(schema, Unknown):
-            raise DoesNotFit(schema.why)
+            schema = self._ask_again(named, schema)
 
+        value: T
         if (builder := self._builder) is not None:
             may_wrap = builder.may_wrap and (builder.may_wrap_dicts or not schema.holds_only_dicts())
-            if may_wrap and builder.wraps(value := schema.decode(payload, as_json=as_json)):
-                return builder.kind(value)
-            return schema.build(payload, builder)
-
-        if not self._is_generated:
+            if (
+                may_wrap
+                and builder.wraps(whole := schema.decode(payload, as_json=as_json))
+                and not builder.is_own_record(whole, schema.kind_in(payload))
+            ):
+                value = builder.kind(whole)
+            else:
+                value = schema.build(payload, builder)
+        elif self._kinds is not None:
+            value = self._kinds.read(schema, payload)
+        elif not self._is_generated:
             value = schema.decode(payload, as_json=as_json)
-            return value if self._into is None else self._into(value)
-
-        if not hasattr(schema, "serialized"):
+            if self._into is not None:
+                value = self._into(value)
+        elif hasattr(schema, "serialized"):
+            value = schema.decode(payload, into=self._into)
+        else:
             raise DoesNotFit(f"schema {named} isn't Protobuf")
-        return schema.decode(payload, into=self._into)
+        return value
 
-    async def decode(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Any:
+    def _load_now(self, named: int | UUID) -> Any:
+        """A consumer lets SchemaUnavailable pass, so a record is never blamed for a registry that is down."""
+        if _has_running_loop():
+            raise SchemaUnavailable(
+                f"schema {named} isn't loaded, and waiting for it would block the event loop:"
+                " await deserializer.decode(data) instead, or give this deserializer itself to the consumer"
+            )
+        try:
+            _wait_for(self.load(named))
+        except (ClientError, ImportError) as error:
+            raise SchemaUnavailable(f"schema {named}: {error}") from error
+        return self._loaded[named]
+
+    def _ask_again(self, named: int | UUID, unknown: Unknown) -> Any:
+        is_due = unknown.until_s < clocks.steady_s() and not _has_running_loop()
+        if isinstance(found := self._load_now(named) if is_due else unknown, Unknown):
+            raise DoesNotFit(found.why)
+        return found
+
+    async def decode(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> T:
         """Decode a key or value outside a consumer. Raises DoesNotFit and RegistryError."""
         if (missing := self.missing(data, headers, is_key=is_key)) is not None:
             await self.load(missing)

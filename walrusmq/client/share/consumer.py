@@ -22,6 +22,7 @@ from walrusmq.client.errors import (
     Closed,
     FailedAcknowledgement,
     NotAcknowledged,
+    SchemaUnavailable,
     Unreadable,
     check_positive,
 )
@@ -372,10 +373,16 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
             except Unreadable as error:
                 fetcher.links.acknowledge(lock, AcknowledgeType.RELEASE)
                 fetcher.raise_later(error)
+            except SchemaUnavailable:
+                for _, unread in taken[index:]:
+                    fetcher.links.auto_acknowledge(unread, AcknowledgeType.PUT_BACK)
+                if not records:
+                    raise
+                break
         return records
 
     def _present(self, record: Record, lock: AcquisitionLock) -> ShareRecord[K, V]:
-        """Raises Unreadable. Any thread may call this."""
+        """Raises Unreadable and SchemaUnavailable. Any thread may call this."""
         lock.is_with_caller = True
         lock.is_kept = False
         return with_lock(self._deserializers.of_one(record), lock)

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from walrusmq.client.consumer.consumer import Consumer
 from walrusmq.client.consumer.loops import Begin, Source
 from walrusmq.client.consumer.reader import Following
-from walrusmq.client.errors import Closed, Unreadable
+from walrusmq.client.errors import Closed, SchemaUnavailable, Unreadable
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import TURN_S
 from walrusmq.client.records import Record
@@ -280,6 +280,9 @@ class JobLoop(Iterator[ShareRecord[Any, Any]]):
             job = consumer._present(record, lock)
         except Unreadable:
             self._caller._require_thread().post(partial(consumer._send_answer, lock, AcknowledgeType.RELEASE))
+            raise
+        except SchemaUnavailable:
+            self._caller._require_thread().post(partial(consumer._send_answer, lock, AcknowledgeType.PUT_BACK))
             raise
 
         consumer._results.hand_out([lock])

@@ -13,6 +13,7 @@ from types import NoneType
 from typing import Any, NamedTuple
 
 from walrusmq.schemas.avro import binary, resolver
+from walrusmq.schemas.avro.compatibility import branch_for
 from walrusmq.schemas.avro.encoder import Encoder
 from walrusmq.schemas.avro.generating import FAULTS, Function, Functions, Variable, located
 from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Field, Type
@@ -145,7 +146,10 @@ class _Reading(Function):
 
     def _union(self, writer: Type, reader: Type, conversion: Conversion, *, is_inlined: bool) -> str:
         self._index(len(writer.members), "union's branch")
-        branches = [(branch, branch if reader is writer else reader, conversion) for branch in writer.members]
+        branches = [
+            (branch, branch if reader is writer else reader, own)
+            for branch, own in zip(writer.members, _of_each_branch(conversion, writer, reader), strict=True)
+        ]
         if not is_inlined:
             table = self.functions.table([(_Reading.whole, *branch) for branch in branches])
             return self._call(f"{self.name(table)}[index]")
@@ -303,6 +307,18 @@ class _Reading(Function):
                 self._index(len(writer.symbols), "symbol")
                 self.line(f"{value} = {self.name(writer.symbols)}[index]")
         return value
+
+
+def _of_each_branch(conversion: Conversion, writer: Type, reader: Type) -> list[Conversion]:
+    """If a union has several records, one mustn't become the class of another. The reader's names count."""
+    records = [branch for branch in writer.members if branch.kind == "record"]
+    if conversion is PLAIN or len(records) < 2:
+        return [conversion] * len(writer.members)
+
+    budget = Budget()
+    read_as = {each: each if reader is writer else branch_for(reader, each, budget) or each for each in records}
+    names = frozenset(record.name for record in read_as.values())
+    return [conversion.among(read_as[each].name, names) if each in read_as else conversion for each in writer.members]
 
 
 def _slots(writer: Type, reader: Type, plan: RecordPlan) -> list[_Slot]:

@@ -6,6 +6,7 @@ from functools import cached_property
 from typing import Any, Self
 
 from walrusmq.schemas import json_text
+from walrusmq.schemas.avro.binary import ENDS_EARLY, read_index
 from walrusmq.schemas.avro.compatibility import Comparison
 from walrusmq.schemas.avro.decoder import Decoder
 from walrusmq.schemas.avro.encoder import Encoder
@@ -14,6 +15,7 @@ from walrusmq.schemas.avro.logical_changes import find_changes
 from walrusmq.schemas.avro.model import Type
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
+from walrusmq.schemas.avro.resolver import matching
 from walrusmq.schemas.avro.unions import needs_names
 from walrusmq.schemas.avro.values import Form
 from walrusmq.schemas.building import Builder
@@ -122,6 +124,21 @@ class AvroSchema(Schema):
             return self._decoder(PLAIN, as_json).decode(data)
         except (Mismatch, LimitExceeded) as error:
             raise _refusal(error, self._path) from None
+
+    def record_name(self, value: Any, message: str | None) -> str | None:
+        return self._root.full_name or None
+
+    def kind_in(self, data: bytes) -> str | None:
+        written = self._root
+        try:
+            if written.kind == "union":
+                written = written.members[read_index(data, 0, len(written.members), "union's branch")[0]]
+            read = written if self._reader is self._root else matching(self._reader, written)
+        except IndexError:
+            raise DoesNotFit(f"{self._path}: {ENDS_EARLY}.") from None
+        except (Mismatch, LimitExceeded) as error:
+            raise _refusal(error, self._path) from None
+        return read.full_name if read.kind == "record" else None
 
     def holds_only_dicts(self) -> bool:
         return self._reader.kind == "record"

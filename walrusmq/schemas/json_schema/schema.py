@@ -80,6 +80,16 @@ class JsonSchema(Schema):
     def field_names(self) -> set[str]:
         return set(self._root.get("properties", ()))
 
+    def record_name(self, value: Any, message: str | None) -> str | None:
+        return self.kind_in(b"")
+
+    def kind_in(self, data: bytes) -> str | None:
+        title = self._content.get("title") if isinstance(self._content, dict) else None
+        return title if isinstance(title, str) and title else None
+
+    def has_unnamed_kinds(self) -> bool:
+        return self.kind_in(b"") is None or "oneOf" in self._content or "anyOf" in self._content
+
     def problems(self, writer: Self) -> list[Problem]:
         comparison = Comparison(self._size_bytes + writer._size_bytes)
         return first_problems(comparison.all_problems(self._root, writer._root, self._path), self._path)

@@ -199,8 +199,13 @@ class ProtobufSchema(Schema):
             "after a map. A SchemaDeserializer reads the first with count_map_entries=True, and the second with False"
         )
 
-    def message_in(self, data: bytes) -> str:
-        """The full name of the message that `decode` reads."""
+    def record_name(self, value: Any, message: str | None) -> str:
+        if isinstance(value, Message):
+            return str(value.DESCRIPTOR.full_name)
+        message = message or (self._top_level(type(value).__name__) if is_object(value) else None)
+        return str(self._classes(self._position(message))[0].DESCRIPTOR.full_name)
+
+    def kind_in(self, data: bytes) -> str:
         (kind, *_), _ = self._possible_classes(data)
         return str(kind.DESCRIPTOR.full_name)
 
