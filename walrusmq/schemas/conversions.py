@@ -379,9 +379,14 @@ class _InputUnion(Conversion):
         self.class_names = _class_names(branches)
 
         lists = [branch for branch in branches if origin_of(branch) in _COLLECTIONS]
-        maps = [branch for branch in branches if origin_of(branch) in _MAPPINGS or has_fields(branch)]
-        self._only = {kind: found[0] for kind, found in ((list, lists), (dict, maps)) if len(found) == 1}
+        maps = [branch for branch in branches if origin_of(branch) in _MAPPINGS]
+        others = [branch for branch in branches if branch not in (*lists, *maps, *_LEAVES)]
+        self._only: dict[type, Any] = {}
         """The branch for a list or a dict, if there is no choice. Its items may need their names."""
+        if len(lists) == 1 and all(has_fields(each) or get_origin(each) is Literal for each in others):
+            self._only[list] = lists[0]
+        if len(maps) == 1 and all(get_origin(each) is Literal for each in others):
+            self._only[dict] = maps[0]
 
     def convert(self, value: Any, budget: Budget) -> Any:
         if type(value) in self._only:

@@ -8,6 +8,9 @@ from typing import Any
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.mismatch import Mismatch
 
+MAX_EXACT_INTEGER: int = 2**24
+"""Even 32 bits hold each integer up to this one."""
+
 _SINGLE = struct.Struct("<f")
 
 
@@ -24,5 +27,5 @@ def is_rounded(number: int | float | Decimal, kind: str) -> bool:
 
 def refuse_rounding(value: Any, kind: str) -> None:
     """Raise ``Mismatch`` for an integer or a decimal that would be rounded. Unlike a float, these are exact."""
-    if isinstance(value, int | Decimal) and is_rounded(value, kind):
+    if isinstance(value, (int, Decimal)) and is_rounded(value, kind):
         raise Mismatch(f"{shown(value)} would be rounded in a {kind}: pass a float, or use another type")

@@ -26,6 +26,7 @@ MASK = "*" * 10
 """What pydantic writes to JSON in place of a secret."""
 SAME_KEYS = "two keys have the same text, so one value would be lost"
 
+_SEQUENCES = (list, tuple)
 _SPELLED = (Decimal, UUID, PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
 
@@ -119,12 +120,12 @@ def opened(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
         values = {name: getattr(value, name) for name in layout.attributes}
         return Fields(kind.__name__, values, layout.with_other_defaults)
 
-    if isinstance(value, dict | Mapping):
+    if isinstance(value, (dict, Mapping)):
         values = {as_key(key): item for key, item in value.items()}
         if len(values) < len(value):
             raise Mismatch(SAME_KEYS)
         return Fields(value.name, values, value.with_other_defaults) if isinstance(value, Fields) else values
-    if isinstance(value, list | tuple):
+    if isinstance(value, _SEQUENCES):
         return list(value)
     if isinstance(value, Set):  # Equal sets must give equal bytes, or equal keys would go to different partitions.
         return sorted((taken_apart(item, for_json=for_json, depth=depth + 1) for item in value), key=repr)
@@ -137,7 +138,7 @@ def taken_apart(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
         raise DoesNotFit(f"the value nests more than {MAX_DEPTH} levels deep.")
 
     parts = opened(value, for_json=for_json, depth=depth)
-    if not isinstance(parts, dict | list):
+    if not isinstance(parts, (dict, list)):
         if not for_json:
             return parts
         return taken_apart(parts.value, for_json=True, depth=depth + 1) if isinstance(parts, Enum) else as_text(parts)
@@ -161,7 +162,7 @@ def _with_names(parts: Any, original: Any) -> Any:
     layout = layout_of(kind)
     if layout and getattr(kind, "__pydantic_root_model__", False):
         return _with_names(parts, original.root)
-    if isinstance(parts, list | tuple) and isinstance(original, list | tuple) and len(parts) == len(original):
+    if isinstance(parts, _SEQUENCES) and isinstance(original, _SEQUENCES) and len(parts) == len(original):
         is_plain = SCALARS.issuperset(map(type, parts)) and None not in parts and MASK not in parts
         return parts if is_plain else _each_with_names(list(parts), enumerate(parts), original.__getitem__)
     if not isinstance(parts, dict):

@@ -3,11 +3,12 @@
 import json
 import os
 from collections.abc import Callable, Mapping
+from types import UnionType
 from typing import Any
 
 __tracebackhide__ = True
 
-type Schema = str | os.PathLike[str] | Mapping[str, Any] | type
+type Schema = str | os.PathLike[str] | Mapping[str, Any] | type | UnionType
 type Serialize = Callable[[object], bytes]
 
 

@@ -13,7 +13,7 @@ from walrusmq.schemas.avro.binary import FLOATS
 from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Type
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.mismatch import Mismatch
-from walrusmq.schemas.numbers import refuse_rounding
+from walrusmq.schemas.numbers import MAX_EXACT_INTEGER, refuse_rounding
 from walrusmq.schemas.objects import (
     SAME_KEYS,
     Fields,
@@ -112,8 +112,11 @@ def checker(type_: Type, form: Form) -> Callable[[Any], Any]:
     store = name and logical.storing(name, type_)
     stored_class = name and logical.python_class(name)
     is_parsed = form is Form.JSON or name == "date"
+    is_float = type_.kind in FLOATS
 
     def check(value: Any) -> Any:
+        if is_float and type(value) is int and abs(value) <= MAX_EXACT_INTEGER:
+            return float(value)
         if type(value) not in PLAIN_CLASSES:
             value = _adapted(type_, value if isinstance(value, Enum) else without_objects(value, form))
         if name == "date" and isinstance(value, datetime):

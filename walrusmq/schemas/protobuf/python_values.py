@@ -90,7 +90,7 @@ def _item_as_json(field: Any, value: Any, path: str) -> Any:
     if type(value) is not float and type(value) is not str and (kind := _float_kind(field)):
         _refuse_rounding(value, kind, path)
 
-    if isinstance(value, bytes | bytearray) and (field.type == field.TYPE_BYTES or message is not None):
+    if isinstance(value, (bytes, bytearray)) and (field.type == field.TYPE_BYTES or message is not None):
         return base64.urlsafe_b64encode(value).decode()
     if isinstance(value, datetime) and message is not None:
         return value.astimezone(UTC).isoformat()
