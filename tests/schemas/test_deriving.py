@@ -276,3 +276,30 @@ def test_a_value_that_holds_itself_is_refused():
     order.replaces = order
     with pytest.raises(DoesNotFit, match="levels deep"):
         Derived([Order], "AVRO").check(order)
+
+
+@pytest.mark.parametrize("schema_type", FORMATS)
+@pytest.mark.parametrize("when_used", ["always", "json"])
+def test_a_serializer_of_the_model_is_refused_if_the_format_would_use_it(schema_type, when_used):
+    class ByMethod(pydantic.BaseModel):
+        at: datetime
+
+        @pydantic.field_serializer("*", when_used=when_used)
+        def seconds(self, at):
+            return int(at.timestamp())
+
+    class Whole(pydantic.BaseModel):
+        at: datetime
+
+        @pydantic.model_serializer(when_used=when_used)
+        def seconds(self):
+            return {"at": int(self.at.timestamp())}
+
+    noted = Annotated[datetime, pydantic.PlainSerializer(lambda at: int(at.timestamp()), when_used=when_used)]
+    for kind in (ByMethod, Whole, model_of("Noted", at=noted | None)):
+        value = kind(at=datetime(2030, 1, 2, tzinfo=UTC))
+        if (schema_type, when_used) == ("AVRO", "json"):
+            assert there_and_back(value, schema_type) == value
+            continue
+        with pytest.raises(InvalidSchema, match=r"\.at: a serializer decides"):
+            there_and_back(value, schema_type)

@@ -3,7 +3,7 @@
 import dataclasses
 import re
 from collections import abc
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import MISSING, dataclass
 from datetime import date, datetime, time, timedelta
@@ -166,8 +166,16 @@ class Shapes:
             with inside(attribute):
                 if self._is_avro and not NAME.fullmatch(name):
                     raise Mismatch(f"Avro has no name like {name!r}: use ASCII letters, digits and _, or JSON Schema")
+                self._refuse_serializers(_serializers_of(kind, attribute))
                 shape.fields.append(Member(name, attribute, self._shape(hint, notes, kind, depth + 1), default))
         return shape
+
+    def _refuse_serializers(self, notes: Iterable[Any]) -> None:
+        """Seconds in place of a datetime, for example, would be read as microseconds."""
+        uses = [note.when_used for note in notes if hasattr(note, "when_used")]
+        if any(not (self._is_avro and use.startswith("json")) for use in uses):
+            remedy = 'give it when_used="json"' if self._is_avro else "use Avro"
+            raise Mismatch(f"a serializer decides what is written, not the annotation: {remedy}, or write the schema")
 
     def _known(self, kind: type) -> Shape | None:
         name = kind.__name__
@@ -183,6 +191,7 @@ class Shapes:
             raise Mismatch(f"the type nests more than {MAX_DEPTH} levels deep: only a class may refer to itself")
         if get_origin(hint) is Annotated:
             return self._shape(get_args(hint)[0], [*notes, *get_args(hint)[1:]], owner, depth)
+        self._refuse_serializers(notes)
         if hint is Any or _name_in_pydantic(hint) == "JsonValue":
             if self._is_avro:
                 raise Mismatch('Avro has no type for any value: name the types, or use the schema type "JSON"')
@@ -324,6 +333,14 @@ def _declared(kind: Any) -> Iterator[tuple[str, str, Any, Sequence[Any], Any]]:
             raise Mismatch(f"it is written as {name!r}, but read as {read_as!r}: use one alias for both", attribute)
         default = info.default if info.default_factory is None else _made_by(info.default_factory)
         yield name, attribute, info.annotation, info.metadata, MISSING if info.is_required() else default
+
+
+def _serializers_of(kind: Any, attribute: str) -> list[Any]:
+    """The options of a model's methods that write this field."""
+    if (decorators := getattr(kind, "__pydantic_decorators__", None)) is None:
+        return []
+    own = [each.info for each in decorators.field_serializers.values() if {attribute, "*"} & set(each.info.fields)]
+    return own + [each.info for each in decorators.model_serializers.values()]
 
 
 def _made_by(factory: Any) -> Any:
