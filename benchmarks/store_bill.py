@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.report import machine
+from walrusmq.broker.bucket_interface import Bucket, ListedObject
 from walrusmq.broker.node import Node
 from walrusmq.broker.object_store import availability
-from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, ListedObject, open_bucket
+from walrusmq.broker.object_store.bucket import PART_BYTES, open_bucket
 from walrusmq.broker.settings import Settings
 from walrusmq.client import Admin, Producer
 from walrusmq.runtime.disk.files import Buffer

@@ -11,6 +11,7 @@
   ``partition_services`` builds these four packages' components.
 - ``forwarding`` serves the clients of a former leader or coordinator.
 - ``object_store`` keeps sealed segments in a bucket, and ``restore`` creates a cluster from such a bucket.
+  ``bucket_interface`` says what a bucket must do.
 - ``groups`` and ``transactions`` are the coordinators, and ``coordination`` is the I/O code that they have in common.
   ``shares`` delivers records to share groups, and writes dead letters. ``registry`` stores schemas.
 - ``cluster`` handles the node's membership, and ``metadata`` holds the cluster's state. ``placement`` decides where

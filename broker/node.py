@@ -27,6 +27,7 @@ from walrusmq.broker.assembly.components import build_object_store, build_parts,
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.assembly.schema_registry import SchemaRegistry
 from walrusmq.broker.assembly.startup import Startup
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.runs import NodeRun
@@ -39,7 +40,6 @@ from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.monitoring.monitoring import Monitoring
 from walrusmq.broker.node_parts import ServingCallbacks
-from walrusmq.broker.object_store.bucket import Bucket
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import NewRoute

@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from walrusmq.broker.assembly.coordinators import Coordinators
+    from walrusmq.broker.bucket_interface import Bucket
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.coordination.shards import Shards
     from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
     from walrusmq.broker.object_store.assembly import ObjectStore
-    from walrusmq.broker.object_store.bucket import Bucket
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.security.authorizer import Authorizer
     from walrusmq.broker.settings import Settings

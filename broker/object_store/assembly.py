@@ -7,10 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.object_store import tails, uploads
 from walrusmq.broker.object_store.availability import Availability
 from walrusmq.broker.object_store.backlog import Backlog
-from walrusmq.broker.object_store.bucket import Bucket, open_bucket
+from walrusmq.broker.object_store.bucket import open_bucket
 from walrusmq.broker.object_store.cache import BlockCache
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.downloads import Downloads

@@ -12,9 +12,10 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any
 
 from walrusmq._extras import the_extra
+from walrusmq.broker.bucket_interface import Bucket, ListedObject
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS
 from walrusmq.broker.object_store.part_feed import PartFeed
 from walrusmq.broker.object_store.store_options import open_cloud_store, report_overruled
@@ -101,45 +102,6 @@ class Throttled(StoreError):
 
 class UnreadableCopy(StoreError):
     """An upload has failed because of this node's own file. That says nothing about the store."""
-
-
-class ListedObject(NamedTuple):
-    """An object in a listing."""
-
-    key: str
-    size_bytes: int
-    modified_ms: int
-
-
-class Bucket(Protocol):
-    """Keys are relative to the URL. All calls may raise StoreError."""
-
-    async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
-        """Read a byte range of an object, or fewer bytes if the object ends earlier. Raises ObjectMissing."""
-
-    async def size_of(self, key: str) -> int:
-        """The size of an object, in bytes. Raises ObjectMissing."""
-
-    async def put(self, key: str, data: Buffer) -> None:
-        """Store an object, whole and durably, or not at all."""
-
-    async def put_parts(self, key: str, parts: AsyncIterator[Buffer]) -> None:
-        """Like `put`, but as a multipart upload. Any exception from the iterator is raised unchanged."""
-
-    async def create(self, key: str, data: bytes) -> bool:
-        """Store a small object unless it exists, and return whether it is new. Some stores always overwrite."""
-
-    async def delete(self, keys: Sequence[str]) -> None:
-        """Delete objects. Missing objects are ignored."""
-
-    def list(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
-        """All objects below a folder, some at a time, in no order."""
-
-    async def folders(self) -> Sequence[str]:
-        """The folders right below the URL."""
-
-    async def close(self) -> None:
-        """Stop the bucket's background thread."""
 
 
 def open_bucket(url: str, settings: Settings) -> Bucket:

@@ -9,9 +9,10 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.commands import RecordTails, SetHolders
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, BucketMissing, ObjectMissing, Refused, Rejected, StoreError
+from walrusmq.broker.object_store.bucket import BucketMissing, ObjectMissing, Refused, Rejected, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name, trial_key
 from walrusmq.protocol.errors import KafkaError

@@ -9,8 +9,9 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, contextmanager
 from functools import partial
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.store_claim import KEY_PARTS
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
+from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
 from walrusmq.broker.object_store.objects import Block, CorruptObject, Table
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.records.crc import crc32c

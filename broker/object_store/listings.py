@@ -11,8 +11,8 @@ from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
+    from walrusmq.broker.bucket_interface import ListedObject
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
-    from walrusmq.broker.object_store.bucket import ListedObject
     from walrusmq.runtime.timing.time_slicer import Steps
 
 

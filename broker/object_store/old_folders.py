@@ -8,8 +8,9 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket, ListedObject
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, ListedObject, StoreError
+from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.lineage import Origin, decode_origins
 from walrusmq.broker.object_store.scans import sealed_segments
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName, read_snapshot, snapshots_by_folder

@@ -14,8 +14,9 @@ from itertools import chain
 from struct import Struct
 from typing import NamedTuple
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.object_store.bucket import PART_BYTES, SNAPSHOTS, Bucket
+from walrusmq.broker.object_store.bucket import PART_BYTES, SNAPSHOTS
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.protocol.records.crc import crc32c

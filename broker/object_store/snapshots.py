@@ -19,6 +19,7 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.commands import CreateTopic, RecordSnapshot, RecordTails
 from walrusmq.broker.metadata.image import ClusterImage
@@ -27,7 +28,7 @@ from walrusmq.broker.metadata.store_claim import ClaimStore, is_in_folder
 from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
-from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
+from walrusmq.broker.object_store.bucket import ObjectArchived, ObjectMissing, StoreError
 from walrusmq.broker.object_store.lineage import Description, StalePartition, decode_origins
 from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.rewrites import Rewrites

@@ -10,8 +10,9 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, ClaimStore, begun_at
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Rejected, StoreError
+from walrusmq.broker.object_store.bucket import ObjectMissing, Rejected, StoreError
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.listings import Listings, unnamed_among
 from walrusmq.broker.object_store.scans import partitions_of

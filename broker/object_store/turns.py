@@ -12,8 +12,9 @@ import logging
 import uuid
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.store_claim import MAX_INDEX_DIGITS, BeginTurn, ClaimStore
-from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
+from walrusmq.broker.object_store.bucket import ObjectArchived, ObjectMissing, StoreError
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage

@@ -12,6 +12,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
     MoveSegment,
@@ -23,7 +24,7 @@ from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.reserve_shares import ReserveSpent, Share
 from walrusmq.broker.metadata.store_claim import is_in_folder, segment_key
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError, UnreadableCopy
+from walrusmq.broker.object_store.bucket import PART_BYTES, StoreError, UnreadableCopy
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.local_retention import frees_space
 from walrusmq.broker.object_store.objects import LogBlocks

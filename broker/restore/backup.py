@@ -12,15 +12,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.store_claim import begun_at
-from walrusmq.broker.object_store.bucket import (
-    PART_BYTES,
-    Bucket,
-    BucketMissing,
-    ObjectMissing,
-    StoreError,
-    open_bucket,
-)
+from walrusmq.broker.object_store.bucket import PART_BYTES, BucketMissing, ObjectMissing, StoreError, open_bucket
 from walrusmq.broker.object_store.claim import LABEL, OWNER
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.objects import CorruptObject

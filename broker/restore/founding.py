@@ -11,10 +11,11 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.migrations.old_defaults import keep_defaults, keep_history
-from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket, open_bucket
+from walrusmq.broker.object_store.bucket import SNAPSHOTS, open_bucket
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.lineage import Origin
 from walrusmq.broker.object_store.snapshot_objects import snapshots_by_folder

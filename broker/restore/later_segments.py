@@ -32,8 +32,8 @@ from walrusmq.segments.segment import (
 )
 
 if TYPE_CHECKING:
+    from walrusmq.broker.bucket_interface import Bucket
     from walrusmq.broker.metadata.image import PartitionImage
-    from walrusmq.broker.object_store.bucket import Bucket
     from walrusmq.segments.segment import PartitionKey
 
 PLACEHOLDER_BYTES = 1

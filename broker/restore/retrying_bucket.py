@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Never
 
-from walrusmq.broker.object_store.bucket import Bucket, ListedObject, ObjectMissing, Refused, StoreError, Throttled
+from walrusmq.broker.bucket_interface import Bucket, ListedObject
+from walrusmq.broker.object_store.bucket import ObjectMissing, Refused, StoreError, Throttled
 from walrusmq.runtime.limits.log_budget import LogInterval
 from walrusmq.runtime.timing.backoff import Backoff
 

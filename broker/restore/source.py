@@ -10,12 +10,13 @@ import time
 from collections.abc import Collection
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.floors import EPOCH_MS, ORIGIN_MS
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket, ObjectMissing, Refused
+from walrusmq.broker.object_store.bucket import SNAPSHOTS, ObjectMissing, Refused
 from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import (

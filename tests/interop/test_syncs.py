@@ -14,12 +14,12 @@ from support.waiting import PROCESS_PATIENCE_S, eventually
 from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.segments.restarts.progress import PROGRESS_FILE
 
 CONNECTIONS = 32
 REQUESTS_EACH = 50
 BATCH = encode_batch([Record(0, 1_700_000_000_000, None, b"value")])
 STRACE = shutil.which("strace")
-CALLS_COLUMN = 3
 
 pytestmark = pytest.mark.slow
 
@@ -51,17 +51,19 @@ def produce_on_all_connections(bootstrap: str, topic: str, connections: int = CO
 
 
 def traced_syncs(broker: BrokerProcess, topic: str, connections: int, out: Path) -> int:
-    """The calls of fdatasync in all threads of the broker while the requests ran."""
+    """The calls of fdatasync in all threads of the broker while the requests ran.
+
+    The progress file doesn't count: it is synced every few seconds, whatever the requests.
+    """
     assert STRACE is not None
-    command = [STRACE, "-f", "-c", "-e", "trace=fdatasync,fsync", "-o", str(out), "-p", str(broker.pid)]
+    command = [STRACE, "-f", "-y", "-e", "trace=fdatasync,fsync", "-o", str(out), "-p", str(broker.pid)]
     tracer = subprocess.Popen(command, stderr=subprocess.PIPE)
     assert tracer.stderr is not None
     assert b"attached" in tracer.stderr.readline()
     produce_on_all_connections(broker.bootstrap, topic, connections)
     tracer.terminate()
     tracer.wait(PROCESS_PATIENCE_S)
-    rows = [line.split() for line in out.read_text().splitlines()]
-    return sum(int(row[CALLS_COLUMN]) for row in rows if row[-1] in ("fdatasync", "fsync"))
+    return sum("sync(" in line and f"/{PROGRESS_FILE}>" not in line for line in out.read_text().splitlines())
 
 
 @pytest.mark.skipif(not may_trace(), reason="needs strace, and leave to use it")

@@ -204,7 +204,10 @@ async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path:
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("unsliced")
-async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without_files(tmp_path: Path) -> None:
+async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("walrusmq.broker.replication.failover.NEXT_CLOSER_S", 600)  # or a slow node loses its share
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(partitions=300)
         image, before = nodes[1].image, nodes[1].image.applied_index

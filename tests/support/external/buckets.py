@@ -20,7 +20,8 @@ import pytest
 from support.processes.broker_process import free_port
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
-from walrusmq.broker.object_store.bucket import ListedObject, ObjectMissing, StoreError
+from walrusmq.broker.bucket_interface import ListedObject
+from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
 
 ACCESS_KEY, SECRET_KEY = "MADEUPACCESSKEY", "made-up-secret-key"
 
