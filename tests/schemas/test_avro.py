@@ -423,6 +423,12 @@ RENAMED = record(field("old", "int", aliases=["a"]), field("a", "int", default=7
         ("long", ["null", "int"], 1, 1),
         (enum("NEW", default="NEW"), enum("NEW", "FULL"), "FULL", "NEW"),
         (record(field("b", "long", aliases=["a"])), record(field("a", "int")), {"a": 1}, {"b": 1}),
+        (
+            record(field("b", "long", aliases="old"), name="Ebb", aliases="Tide"),
+            record(field("old", "int")),
+            {"old": 1},
+            {"b": 1},
+        ),
         (record(name="Ebb", aliases=["Tide"]), record(field("a", array("int"))), {"a": [1]}, {}),
         (RENAMED, record(field("a", "int")), {"a": 1}, {"old": 1, "a": 7}),
         (RENAMED, RENAMED, {"old": 1, "a": 2}, {"old": 1, "a": 2}),

@@ -44,7 +44,7 @@ def exactly(message):
         (record(name="1st"), "don't begin with a digit"),
         (record(name="sea..Tide"), "has the name 'sea..Tide'"),
         (record(name="T" * (MAX_NAME_CHARACTERS + 1)), "a name of more than"),
-        (record(aliases="Old"), 'Tide needs an array of strings as "aliases"'),
+        (record(aliases=5), 'Tide needs an array of strings as "aliases"'),
         (record(aliases=["Old", 5]), 'Tide needs an array of strings as "aliases"'),
         (record(fields={}), "where an array belongs"),
         (record("a"), "Tide has 'a' as a field"),

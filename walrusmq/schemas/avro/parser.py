@@ -201,6 +201,8 @@ def _doc(node: dict[str, Any]) -> str | None:
 
 def _aliases(node: dict[str, Any], where: str) -> tuple[str, ...]:
     aliases = node.get("aliases", [])
+    if isinstance(aliases, str):  # The specification wants an array, but Python's Avro libraries take this too.
+        return (aliases,)
     if not isinstance(aliases, list) or not all(isinstance(alias, str) for alias in aliases):
         raise InvalidSchema(f'{where} needs an array of strings as "aliases".')
     return tuple(dict.fromkeys(aliases))

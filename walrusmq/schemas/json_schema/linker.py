@@ -32,6 +32,7 @@ _META_SCHEMAS = {
     2020: "https://json-schema.org/draft/2020-12/schema",
 }
 _DRAFTS = {address.partition(":")[2]: draft for draft, address in _META_SCHEMAS.items()}
+_STANDARD_HOSTS = ("//json-schema.org/", "//www.json-schema.org/")
 _PLAIN = (
     *("maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum", "multipleOf", "maxLength", "minLength", "pattern"),
     *("maxItems", "minItems", "uniqueItems", "maxProperties", "minProperties", "required", "default"),
@@ -73,6 +74,16 @@ def link(document: Document, size_bytes: int, *, is_strict: bool) -> Node:
         return _Linker(validation, is_strict=is_strict).link(document)
     except LimitExceeded as error:
         raise InvalidSchema(f"The schema is too complex: {error}.") from None
+
+
+def check_dialect(content: Any) -> None:
+    """Raise ``InvalidSchema`` if a schema names a meta-schema of its own, whose vocabularies may have other rules."""
+    address = content.get("$schema") if isinstance(content, dict) else None
+    if isinstance(address, str) and ":" in address and not address.partition(":")[2].startswith(_STANDARD_HOSTS):
+        raise InvalidSchema(
+            f"The $schema {shown(address)} is no standard draft, so its vocabularies can't be followed. "
+            f'Name the draft that it is based on, such as "{_META_SCHEMAS[2020]}".'
+        )
 
 
 @cache
@@ -126,23 +137,29 @@ class _Linker:
         self._anywhere: dict[str, _Place] = {}
         """The same addresses across all documents. The first one wins."""
 
-        self._waiting: deque[tuple[Node, str, str, _Place]] = deque()
-        """References that are not yet resolved."""
-        self._dynamic: deque[tuple[Node, str, str, _Place]] = deque()
-        """Dynamic references. They are resolved last, because they depend on ``_entered_from``."""
-        self._entered_from: dict[str, _Place] = {}
-        """For each base address, the context of the first reference that led to that address."""
+        self._waiting: deque[tuple[Node, str, str, tuple[_Place, ...]]] = deque()
+        """References that are not yet resolved, with the places from which to look for their targets."""
+        self._dynamic: dict[int, list[tuple[str, Node]]] = {}
+        """The dynamic references of some nodes: the anchor, and the target if no outer resource has that anchor."""
+        self._anchors: dict[tuple[Document, str], dict[str, Node]] = {}
+        """The dynamic anchors of each resource, by its base address. ``$recursiveAnchor`` has the empty name."""
+        self._anchors_around: dict[int, dict[str, Node]] = {}
+        """Those of each node's resource."""
 
     def link(self, document: Document) -> Node:
-        root = self._load(document, "")
-        self._entered_from[root.base] = root
-        while queue := self._waiting or self._dynamic:
-            node, keyword, address, place = queue.popleft()
-            node["allOf"].insert(0, self._resolve(keyword, address, place))
+        root = self._node(document.content, self._load(document, ""))
+        while self._waiting:
+            self._resolve(*self._waiting.popleft())
+        self._refuse_cycles()
+        if self._dynamic:
+            root = self._in_scopes(root)
+            self._refuse_cycles()
+        return root
+
+    def _refuse_cycles(self) -> None:
         heights: dict[int, int | None] = {}
         for node in self.nodes.values():
             self._height(node, heights, 0)
-        return self._node(document.content, root)
 
     def _load(self, document: Document, name: str) -> _Place:
         place = _Place(document, name, _draft_of(document.content, DEFAULT_DRAFT))
@@ -189,6 +206,7 @@ class _Linker:
         node = self.nodes[id(content)] = Node()
         place = self._inside(content, outer)
         self._name_subschema(content, outer, place)
+        self._name_dynamic_anchor(content, node, outer, place)
         for key in ("definitions", "$defs") if place.draft >= 2019 else ("definitions",):
             for definition in content.get(key, {}).values():
                 self._node(definition, place)
@@ -203,8 +221,9 @@ class _Linker:
                 if not isinstance(content[keyword], str):
                     raise InvalidSchema(f"A {keyword} must be a string, not {shown(content[keyword])}.")
                 node.setdefault("allOf", [])
-                queue = self._waiting if keyword == "$ref" else self._dynamic
-                queue.append((node, keyword, content[keyword], place))
+                # Older drafts ignore an $id next to a $ref too. At the top, that is the document's own address.
+                bases = (outer, place) if place.draft < 2019 and content is not place.document.content else (place,)
+                self._waiting.append((node, keyword, content[keyword], bases))
 
         _simplify(node)
         return node
@@ -216,6 +235,14 @@ class _Linker:
         for anchor in (old_anchor, content.get("$anchor"), content.get("$dynamicAnchor")):
             if anchor and isinstance(anchor, str):
                 self._name(f"{place.base}#{anchor}", content, outer)
+
+    def _name_dynamic_anchor(self, content: dict[str, Any], node: Node, outer: _Place, place: _Place) -> None:
+        anchors = self._anchors_around[id(node)] = self._anchors.setdefault((place.document, place.base), {})
+        is_resource = place is not outer or content is place.document.content
+        if place.draft == 2019 and content.get("$recursiveAnchor") is True and is_resource:
+            anchors.setdefault("", node)
+        if place.draft >= 2020 and isinstance(name := content.get("$dynamicAnchor"), str):
+            anchors.setdefault(name, node)
 
     def _translate(self, content: dict[str, Any], node: Node, place: _Place) -> None:
         def has(keywords: dict[str, int]) -> list[str]:
@@ -275,43 +302,71 @@ class _Linker:
         try:
             if self._validation is not None:
                 self._budget.spend(20 + 5 * patterns.size_of(pattern))
-                patterns.compiled(pattern)
+                patterns.compiled(pattern, as_python=False)
         except ValueError as error:
             raise InvalidSchema(f"The pattern {shown(pattern)} can't be used: {error}.") from None
 
-    def _resolve(self, keyword: str, address: str, place: _Place) -> Node:
+    def _resolve(self, node: Node, keyword: str, address: str, bases: tuple[_Place, ...]) -> None:
         self._budget.spend(10)
-        found = self._find(address, place)
+        found = next(filter(None, (self._find(address, place) for place in bases)), None)
         if found is None and not self._is_strict:
-            return Node(unresolved=address)
+            node["allOf"].insert(0, Node(unresolved=address))
+            return
         if found is None:
             raise InvalidSchema(
                 f"The {keyword} {shown(address)} leads nowhere. Nothing is ever fetched: "
                 "define it in this schema, or register it and list it under that name in the references."
             )
-        self._entered_from.setdefault(self._inside(*found).base, place)
-        content, place = found if keyword == "$ref" else self._outermost(address, found, place)
+
+        content, place = found
         # A target under an unknown keyword hasn't been checked against the meta-schema yet.
         if id(content) not in self.nodes and self._validation is not None:
             _check(self._validation, content, place.draft, shown(address))
-        return self._node(content, place)
+        target = self._node(content, place)
 
-    def _outermost(self, address: str, found: tuple[Any, _Place], place: _Place) -> tuple[Any, _Place]:
-        """Find a dynamic reference's outermost anchor, along the first chain of references that leads here."""
         anchor = address.partition("#")[2]
-        key, wanted = ("$dynamicAnchor", anchor) if anchor else ("$recursiveAnchor", True)
+        if keyword != "$ref" and self._anchors_around.get(id(target), {}).get(anchor) is target:
+            self._dynamic.setdefault(id(node), []).append((anchor, target))
+        else:
+            node["allOf"].insert(0, target)
 
-        def is_dynamic(content: Any) -> bool:
-            return isinstance(content, dict) and content.get(key) == wanted
+    def _in_scopes(self, root: Node) -> Node:
+        """Resolve the dynamic references, and replace ``nodes``.
 
-        passed = set()
-        while is_dynamic(found[0]) and place.base not in passed:
-            self._budget.spend(10)
-            passed.add(place.base)
-            place = self._entered_from.get(place.base, place)
-            outer = self._find(f"#{anchor}", place)
-            found = outer if outer and is_dynamic(outer[0]) else found
-        return found
+        Their targets depend on the resources that lead to them. So a node is copied for each *scope* in which it can be
+        reached: the outermost target of each anchor.
+        """
+        used = {anchor for references in self._dynamic.values() for anchor, _ in references}
+        copies: dict[object, Node] = {}
+        pending: list[tuple[Node, Node, dict[str, Node]]] = []
+
+        def copy_of(node: Node, scope: dict[str, Node]) -> Node:
+            if node is ANYTHING or node is NOTHING:
+                return node
+            anchors = self._anchors_around.get(id(node), {})
+            self._budget.spend(2 + len(scope) + len(anchors))
+            scope = {name: target for name, target in anchors.items() if name in used} | scope
+
+            key = id(node), frozenset((name, id(target)) for name, target in scope.items())
+            if key not in copies:
+                copies[key] = Node(node)
+                copies[key].format = node.format
+                pending.append((node, copies[key], scope))
+            return copies[key]
+
+        root = copy_of(root, {})
+        for node, copy, scope in pending:
+            for key in node.keys() & {*_ONE_SCHEMA, "items"}:
+                copy[key] = copy_of(node[key], scope)
+            for key in node.keys() & {"allOf", "anyOf", "oneOf", "prefixItems"}:
+                copy[key] = [copy_of(part, scope) for part in node[key]]
+            for key in node.keys() & _NAMED_SCHEMAS:
+                copy[key] = {name: copy_of(part, scope) for name, part in node[key].items()}
+            for anchor, target in self._dynamic.get(id(node), ()):
+                copy["allOf"].insert(0, copy_of(scope.get(anchor, target), scope))
+
+        self.nodes = dict(enumerate(copies.values()))
+        return root
 
     def _find(self, address: str, place: _Place) -> tuple[Any, _Place] | None:
         location, _, fragment = address.partition("#")

@@ -5,6 +5,10 @@ from typing import Any
 
 from walrusmq.schemas.limits import Budget
 
+type Key = tuple[str | None, Hashable]
+type Mark = tuple[Key, ...]
+"""See ``branches``."""
+
 
 class Node(dict[str, Any]):
     """The keywords of draft 2020-12 that constrain a value, and ``default``. Nodes may be shared, and form cycles.
@@ -20,6 +24,10 @@ class Node(dict[str, Any]):
     """This keyword constrains nothing, so it is no key."""
     checks: dict[type, list[Any]] | None = None
     """What ``validation`` has compiled the keywords into. The node must not change after that."""
+    branches: Any = None
+    constants: tuple[Hashable, ...] | None = None
+    marks: list[Mark] | None = None
+    """What ``branches`` has found out about it."""
 
     def __repr__(self) -> str:
         return "the schema"  # Error messages include this text, and shared nodes could make a real repr huge.

@@ -9,7 +9,7 @@ from typing import Any, Self
 from walrusmq.schemas import json_text
 from walrusmq.schemas.errors import DoesNotFit, InvalidSchema, Problem
 from walrusmq.schemas.json_schema.compatibility import Comparison
-from walrusmq.schemas.json_schema.linker import Document, link
+from walrusmq.schemas.json_schema.linker import Document, check_dialect, link
 from walrusmq.schemas.json_schema.node import Node
 from walrusmq.schemas.json_schema.nulls import drop_refused_nulls
 from walrusmq.schemas.json_schema.validation import Validation
@@ -33,6 +33,9 @@ class JsonSchema(Schema):
         self._content = content = json_text.read_schema(text)
         self._document: Document = Document(content, {name: other._document for name, other in references.items()})
         self._size_bytes: int = len(text) + sum(other._size_bytes for other in references.values())
+        if is_strict:
+            check_dialect(content)
+        self._is_stored = not is_strict
         self._flaw = ""
         """Why ``parse`` would refuse this stored schema. With a flaw, records can be decoded but not encoded."""
         try:
@@ -92,7 +95,7 @@ class JsonSchema(Schema):
             raise
         except (ValueError, LimitExceeded) as error:
             raise DoesNotFit(f"{self._path} can't be written as JSON: {error}.") from None
-        self.decode(data)  # Validate what a reader will get: tuples become lists, and numeric keys become strings.
+        self._read(data, as_json=as_json)  # Validate what a reader gets: tuples become lists, and keys strings.
         return data
 
     def _written(self, value: Any, as_json: bool) -> str:
@@ -113,12 +116,23 @@ class JsonSchema(Schema):
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
         try:
+            return self._read(data, as_json=as_json)
+        except DoesNotFit as refusal:
+            if not self._is_stored:
+                raise
+            try:  # Python's serializers, and ours up to 0.14, have stored records by Python's rules.
+                return self._read(data, as_json=as_json, as_python=True)
+            except ValueError:
+                raise refusal from None
+
+    def _read(self, data: bytes, *, as_json: bool, as_python: bool = False) -> Any:
+        try:
             read = json_text.read_exactly if as_json else json_text.read
             value = read(data.decode().removeprefix("\ufeff"))
         except ValueError as error:
             raise DoesNotFit(f"{self._path} is not valid JSON: {error}.") from None
         try:
-            complaint = Validation(len(data)).complaint(self._root, value)
+            complaint = Validation(len(data), is_record=True, as_python=as_python).complaint(self._root, value)
         except LimitExceeded as error:
             complaint = f" can't be validated: {error}"
         if complaint:

@@ -7,19 +7,26 @@ for any amount of work.
 
 import operator
 from collections.abc import Callable, Iterable, Iterator
-from fractions import Fraction as Ratio
+from decimal import Decimal
 from functools import partial
 from itertools import repeat
 from types import NoneType
 from typing import Any
 
-from walrusmq.schemas.json_schema.node import NOTHING, Node, identity
+from walrusmq.schemas.json_schema.branches import Branches
+from walrusmq.schemas.json_schema.node import ANYTHING, NOTHING, Node, identity
 from walrusmq.schemas.json_schema.patterns import Matcher
 from walrusmq.schemas.json_text import Fraction, shown, step_to
-from walrusmq.schemas.limits import Budget, LimitExceeded
+from walrusmq.schemas.limits import BASE_STEPS, MAX_STEPS, STEPS_PER_BYTE, Budget, LimitExceeded
 
 ITEMS_PER_STEP = 4
 """Looking at an item that needs no check, or at a name, is cheaper than a visit."""
+RECORD_STEPS_PER_BYTE = 16
+"""An item of two bytes may pass through several references and unions. Large records get only ``STEPS_PER_BYTE``."""
+BITS_PER_STEP = 256
+"""The cost of dividing long numbers."""
+MAX_UNINDEXED = 4
+"""With this few branches, trying each is as quick as looking them up."""
 
 _NUMBERS = (int, float, Fraction)
 _CLASSES: dict[str, tuple[type, ...]] = {
@@ -61,6 +68,8 @@ class _Failure:
                 return f"{shown(wanted)} is a dependency of {value}"
             case "additionalProperties":
                 return "the schema has no such property, and allows no others"
+            case "branches":
+                return f"{value} fits none of the {wanted:,} branches"
             case "oneOf":
                 return f"{value} fits more than one branch of oneOf"
         return f"{value} breaks {self.keyword}" + ("" if isinstance(wanted, Node) else f": {shown(wanted)}")
@@ -72,9 +81,15 @@ type _Check = Callable[[Validation, Any], _Failure | None]
 class Validation:
     """Validates what `json_text.read` returns, within one budget. Its methods raise ``LimitExceeded``."""
 
-    def __init__(self, size_bytes: int) -> None:
-        self.budget = Budget.for_input(size_bytes)
-        self.matcher = Matcher()
+    def __init__(self, size_bytes: int, *, is_record: bool = False, as_python: bool = False) -> None:
+        """With ``as_python``, patterns and ``multipleOf`` mean what they do in Python's ``jsonschema``."""
+        if is_record:
+            steps = BASE_STEPS + RECORD_STEPS_PER_BYTE * size_bytes
+            self.budget = Budget(steps if steps < MAX_STEPS else max(MAX_STEPS, STEPS_PER_BYTE * size_bytes))
+        else:
+            self.budget = Budget.for_input(size_bytes)
+        self.matcher = Matcher(size_bytes if is_record else 0, as_python=as_python)
+        self.as_python = as_python
 
     def complaint(self, node: Node, value: Any) -> str | None:
         """The path and the reason if the value doesn't fit, as in ``.lines[2].price: expected number, got 'x'``."""
@@ -124,6 +139,8 @@ def _compiled(node: Node) -> dict[type, list[_Check]]:
             classes, check = tuple(kind for kind in _ANY if kind not in allowed), _type
         elif keyword in _KEYWORDS:
             classes, check = _KEYWORDS[keyword]
+            if keyword in ("allOf", "anyOf", "oneOf") and len(wanted) > MAX_UNINDEXED:
+                check = partial(_indexed, check)
         else:
             continue
         for kind in classes:
@@ -131,6 +148,36 @@ def _compiled(node: Node) -> dict[type, list[_Check]]:
 
     node.checks = checks
     return checks
+
+
+def _index_of(node: Node, parts: list[Node]) -> Branches:
+    """A node has only one of ``allOf``, ``anyOf`` and ``oneOf``."""
+    if node.branches is None:
+        node.branches = Branches([*map(_condition_of, parts)] if "allOf" in node else parts)
+    index: Branches = node.branches
+    return index
+
+
+def _condition_of(part: Node) -> Node:
+    """A part of ``allOf`` can only refuse the values that fit this schema."""
+    while part.keys() == {"allOf"} and len(part["allOf"]) == 1:
+        (part,) = part["allOf"]
+    return part["if"] if part.keys() == {"if", "then"} else ANYTHING
+
+
+def _indexed(
+    check: Callable[..., _Failure | None], parts: list[Node], node: Node, validation: Validation, value: Any
+) -> _Failure | None:
+    """Check a wide ``allOf``, ``anyOf`` or ``oneOf`` with only the parts that can matter."""
+    index = _index_of(node, parts)
+    numbers = index.candidates(value, validation.budget)
+    if check is _all_of or index.first_marked is None or not index.has_only_unmarked(numbers):
+        return check([parts[number] for number in numbers], node, validation, value)
+
+    failure = check([parts[number] for number in (index.first_marked, *numbers)], node, validation, value)
+    if failure and failure.keyword == "enum":  # that names the constants of only one branch
+        failure.keyword, failure.wanted = "branches", len(parts)
+    return failure
 
 
 # Each function below checks one keyword. It gets the keyword's value, its node, the validation and the value to check.
@@ -156,13 +203,21 @@ def _size(keyword: str, holds: Callable[[Any, Any], bool]) -> Callable[..., _Fai
 
 
 def _multiple_of(factor: float, node: Node, validation: Validation, value: float) -> _Failure | None:
-    if not isinstance(factor, float):
-        is_multiple = value % factor == 0
-    elif abs(quotient := value / factor) != float("inf"):
-        is_multiple = quotient.is_integer()
+    if validation.as_python:
+        is_multiple = (value / factor).is_integer() if isinstance(factor, float) else value % factor == 0
     else:
-        is_multiple = Ratio(value) % Ratio(factor) == 0
+        (above, below), (factor_above, factor_below) = _decimal_ratio(value), _decimal_ratio(factor)
+        dividend, divisor = above * factor_below, below * factor_above
+        validation.budget.spend((dividend.bit_length() + divisor.bit_length()) // BITS_PER_STEP)
+        is_multiple = dividend % divisor == 0
     return None if is_multiple else _Failure("multipleOf", factor, value)
+
+
+def _decimal_ratio(number: float) -> tuple[int, int]:
+    """JSON's numbers are decimal, so a float stands for its shortest spelling."""
+    if isinstance(number, int):
+        return number, 1
+    return Decimal(number.spelling if isinstance(number, Fraction) else repr(number)).as_integer_ratio()
 
 
 def _pattern(pattern: str, node: Node, validation: Validation, value: str) -> _Failure | None:
@@ -278,8 +333,10 @@ def _applied(validation: Validation, node: Node, value: list[Any] | dict[str, An
     validation.budget.spend(1 + len(value) // ITEMS_PER_STEP)
     yield node
 
-    branches = node.get("anyOf", node.get("oneOf", ()))
-    parts = [*node.get("allOf", ()), *(branch for branch in branches if validation.fits(branch, value))]
+    parts = node.get("allOf") or node.get("anyOf") or node.get("oneOf") or []
+    if len(parts) > MAX_UNINDEXED:
+        parts = [parts[number] for number in _index_of(node, parts).candidates(value, validation.budget)]
+    parts = [part for part in parts if "allOf" in node or validation.fits(part, value)]
     if isinstance(value, dict):
         schemas = node.get("dependentSchemas", {})
         parts += [schemas[name] for name in value if name in schemas]
