@@ -16,7 +16,7 @@ LIBRARIES = {
     "schema-registry": [
         "jsonschema-specifications>=2025.9.1",
         "regex>=2027.1.8",
-        "protobuf>=5.26.1",
+        "protobuf>=5.27",
         "googleapis-common-protos>=1.63.1",
     ],
     "store": ["obstore>=0.12.1"],
