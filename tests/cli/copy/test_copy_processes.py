@@ -101,6 +101,23 @@ def test_runs_that_overlap_or_are_killed_double_nothing_while_segments_move_and_
         assert committed(cluster.bootstrap_servers, "g") == 77_777
 
 
+@pytest.mark.slow
+def test_ctrl_c_promotes_nothing_without_a_terminal(source: Broker, target: Broker, tmp_path: Path) -> None:
+    source.send("t", "a")
+    (log := tmp_path / "log").touch()
+    words = ["copy", "t", "--from", source.bootstrap_servers, "--to", target.bootstrap_servers, "--follow", "--yes"]
+    process = ForkedCommand(words, {}, tmp_path, log)
+    try:
+        target.wait_for(lambda: "caught up" in log.read_text(), timeout=PROCESS_PATIENCE_S)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(PROCESS_PATIENCE_S) == 130
+    finally:
+        process.kill()
+
+    with Admin(target.bootstrap_servers) as admin:
+        assert admin.describe_configs("t")["walrus.mirror"].value
+
+
 def consumed_by(servers: str, group: str, topic: str, count: int) -> list[bytes]:
     """It commits by hand: while librdkafka closes, it may store the offsets of markers behind unread records."""
     consumer = confluent_kafka.Consumer(

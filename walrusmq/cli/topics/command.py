@@ -299,9 +299,7 @@ def _show(details: dict[str, Any], records: str, replication: Replication) -> No
     for line in retention_lines(details["retention"] or {}):
         tell(line, err=True)  # scripts take the lines below the headings for partitions
     if mirror := mirrors.Mirror.of(details["configs"] or {}):
-        tell(
-            f"a mirror {in_words(mirror, clocks.wall_ms())}. Producers need `walrusmq copy --promote`", err=True
-        )
+        tell(f"a mirror {in_words(mirror, clocks.wall_ms())}. Producers need `walrusmq copy --promote`", err=True)
     for name, value in (details["configs"] or {}).items():
         if not (mirror and name in mirrors.CONFIGS):
             tell(f"{name}={value}")
