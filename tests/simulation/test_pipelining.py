@@ -59,7 +59,7 @@ async def test_a_record_does_not_wait_for_the_answer_to_an_earlier_one(world):
     async with Producer(await create_distant_topic(world)) as producer:
         await producer.send(TOPIC, b"first")
         sends = []
-        for _ in range(200):
+        for _ in range(1500):  # so that one stall of the disk holds up only a few
             sends.append(asyncio.create_task(time_one()))
             await asyncio.sleep(0.001)
 

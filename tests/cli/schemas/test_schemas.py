@@ -369,6 +369,28 @@ def test_the_check_says_if_running_consumers_would_break(run, events, kind):
     assert (code, errors.splitlines()[0]) == (1, "Warning: running consumers may break too:")
 
 
+@pytest.mark.parametrize(
+    ("fields", "warns"),
+    [
+        ([{"name": "quantity"}], True),
+        ([{"name": "quantity", "aliases": ["count"]}], False),
+        ([{"name": "count"}, {"name": "quantity"}], False),
+        ([], False),
+    ],
+)
+def test_the_check_warns_of_a_rename_that_would_drop_old_values(run, fields, warns):
+    def write(*fields):
+        line = {"type": "record", "name": "Line", "fields": [{"type": "int", "default": 1, **each} for each in fields]}
+        lines = {"name": "lines", "type": {"type": "array", "items": line}}
+        Path("carts.avsc").write_text(json.dumps({"type": "record", "name": "Cart", "fields": [lines]}))
+
+    write({"name": "count"})
+    run("schemas register carts.avsc")
+    write(*fields)
+    code, _, errors = run("schemas check carts.avsc")
+    assert (code, "Line loses count and gains quantity" in errors, "loses" in errors) == (0, warns, warns)
+
+
 def test_the_check_says_that_running_consumers_lack_a_new_kind(run, events):
     code, _, errors = run("schemas check shop_events:Shipped --subject orders-Shipped")
     assert (code, "Shipped is a new kind of event" in errors) == (0, True)

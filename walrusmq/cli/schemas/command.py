@@ -145,6 +145,8 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
         problems = await checking.problems(name, read)
     breaking, warnings = ([], []) if is_new else await checking.logical_changes(name, read)
     problems += breaking
+    if not (is_new or problems):
+        warnings += await checking.possible_renames(name, read)
     with schema_errors():
         for_consumers = checking.as_new_kind(name, read) if is_new else await checking.for_running_consumers(name, read)
 

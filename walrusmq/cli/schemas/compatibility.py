@@ -61,6 +61,21 @@ class Check:
 
         return problems, warnings
 
+    async def possible_renames(self, subject: str, file: SchemaFile) -> list[str]:
+        """Warnings about an Avro file whose fields replace others of the subject's latest version."""
+        if file.schema_type != "AVRO":
+            return []
+
+        try:
+            _, version, _, text = await self._registry.version(subject)
+            if text.schema_type != "AVRO":
+                return []
+            new: Any = self._parse(file)
+            renames: list[str] = new.possible_renames(await parsed(self._registry, text))
+        except (RegistryError, InvalidSchema, MissingExtra) as error:
+            return [f"the fields can't be compared: {error}"]
+        return [f"version {version}, {rename}" for rename in renames]
+
     async def for_running_consumers(self, subject: str, file: SchemaFile) -> list[str]:
         """Why a consumer that expects the subject's latest version may fail on this file's records."""
         try:

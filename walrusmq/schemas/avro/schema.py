@@ -15,6 +15,7 @@ from walrusmq.schemas.avro.logical_changes import find_changes
 from walrusmq.schemas.avro.model import Type
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
+from walrusmq.schemas.avro.renames import possible_renames
 from walrusmq.schemas.avro.resolver import matching
 from walrusmq.schemas.avro.unions import needs_names
 from walrusmq.schemas.avro.values import Form
@@ -89,6 +90,10 @@ class AvroSchema(Schema):
     def logical_changes(self, old: Self) -> list[Problem]:
         """The fields whose logical types differ from those of an earlier version."""
         return first_problems(find_changes(old._root, self._root, self._path), self._path)
+
+    def possible_renames(self, old: Self) -> list[str]:
+        """The records that lose a field of an earlier version, and gain another."""
+        return list(possible_renames(old._root, self._root))
 
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
         encoder = self._json_encoder if as_json else self._object_encoder if is_object(value) else self._encoder
