@@ -102,6 +102,30 @@ def test_a_restore_that_loses_nothing_is_no_divergence(source, target, copier):
     assert (copier("t", "--promote")[0], target.values()) == (0, [*"abc"])
 
 
+def test_the_advice_for_a_jump_that_the_target_cannot_make_brings_all_records(source, target, copier):
+    source.send("ab")
+    assert copier("t")[0] == 0
+    source.back_up()
+    source.restore()
+    source.send("c")
+
+    code, said = copier("t", "--promote")
+    assert (code, "--failover, and then --append-late" in said, "only copy" in said) == (1, True, False)
+    for words in (["--failover", "--yes"], ["--append-late"], ["--verify"]):
+        assert copier("t", *words)[0] == 0
+    assert target.values() == [*"abc"]
+
+
+@MODES
+def test_it_says_that_the_target_keeps_what_the_source_has_purged(source, target, copier, options):
+    source.send("ab")
+    assert "has deleted" not in copier("t", *options)[1]
+    delete_records(source.address, "t", 1)
+
+    code, said = copier("t", "--check")
+    assert (code, "t on the target keeps records that the source has deleted" in said) == (0, True)
+
+
 def test_a_compacted_source_has_diverged_after_a_restore_too(source, copier):
     with Admin(source.address) as admin:
         admin.create_topic("t", partitions=1, configs={"cleanup.policy": "compact"})

@@ -287,12 +287,12 @@ $ copy u --to 127.0.0.1:19099 --promote
 = exit 1
 $ copy u --to 127.0.0.1:19099 --failover
 ! u was last fed from 127.0.0.1:19091 at 2026-01-31 12:00:02 UTC. It then lacked 0 offsets, and it may lack whatever was written to the source since
-! groups may read some records again. If the source returns, --append-late brings the rest
+! groups may read some records again. If the source returns with its topics, --append-late brings the rest
 ! walrusmq copy: can't ask you to confirm, since the input isn't a terminal: add --yes
 = exit 1
 $ copy u --to 127.0.0.1:19099 --failover --yes
 ! u was last fed from 127.0.0.1:19091 at 2026-01-31 12:00:02 UTC. It then lacked 0 offsets, and it may lack whatever was written to the source since
-! groups may read some records again. If the source returns, --append-late brings the rest
+! groups may read some records again. If the source returns with its topics, --append-late brings the rest
 | promoted u
 >>> topic("v"); send("v", "a"); limit("copy.sides.TIMEOUT_MS", 300); lose("Fetch", on=address, when=lambda _: time.step_s < 5); interrupt(20.2)
 $ copy v --to 127.0.0.1:19099 -f

@@ -366,6 +366,32 @@ def test_plain_data_that_looks_like_an_unknown_id_is_no_difference(source, targe
     assert (copy("a")[0], subjects(target)) == (0, ["sea.Tide"])
 
 
+@pytest.mark.parametrize("by_rest", [True, False])
+@pytest.mark.parametrize(
+    "schema",
+    [
+        {"schema": '{"type": "record", "name": "Tide", "fields": [{"name": "port", "type": "string"}]}'},
+        {"schemaType": "JSON", "schema": '{"type": "object"}'},
+        {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message Tide {}'},
+    ],
+    ids=["Avro", "JSON", "Protobuf"],
+)
+def test_numbers_that_begin_like_a_known_id_bring_no_schema(source, target, copy, schema, by_rest):
+    assert ask(source, "POST", "/subjects/other-value/versions", schema)["id"] == 1
+    for number in range(20_000_000, 20_000_005):
+        source.send("a", "x", key=number.to_bytes(8))
+
+    code, said = copy("a", by_rest=by_rest)
+    assert (code, subjects(target), "a has data that begins like schema 1" in said) == (0, [], True)
+
+
+@pytest.mark.parametrize("payload", [b"[]", b"encrypted, and so no JSON"])
+def test_a_record_that_breaks_its_schema_still_brings_it(source, target, copy, payload):
+    ask(source, "POST", "/subjects/other-value/versions", {"schemaType": "JSON", "schema": '{"type": "object"}'})
+    source.send("a", frame(1, payload))
+    assert (copy("a")[0], subjects(target)) == (0, ["other-value"])
+
+
 def test_a_schema_that_the_source_has_but_does_not_list_is_a_difference(source, target, copy, monkeypatch):
     async def hidden(side):
         return set()

@@ -36,7 +36,9 @@ async def fail_over(job: Job, selection: Selection, addresses: Collection[str], 
         topic.adopt()
         _say_what_is_missing(job, topic, topics[topic])
     if due:
-        job.progress.notify("groups may read some records again. If the source returns, --append-late brings the rest")
+        job.progress.notify(
+            "groups may read some records again. If the source returns with its topics, --append-late brings the rest"
+        )
     if due and not is_confirmed:
         confirm(f"Promote {counted(len(due), 'topic')} without the source?")
 

@@ -145,6 +145,16 @@ async def _find_missing(job: Job, topic: TopicCopy, theirs: RetentionPolicy, our
         if copy.hole and starts[where] < copy.hole[2]
     ]
 
+    if not job.options.follows:  # which deletes them too
+        their_starts = await job.source.offsets(copies, EARLIEST, READ_COMMITTED)
+        if any(
+            starts[where] < min(copy.chain.forth(their_starts[where]), copy.target_end)
+            for where, copy in copies.items()
+        ):
+            job.progress.notify(
+                f"{topic.name} on the target keeps records that the source has deleted since their copy"
+            )
+
     # Retention removes whole segments, so the target may be first to drop records that have expired on both.
     if 0 <= theirs.retention_bytes <= ours.retention_bytes or (theirs.is_compacted and ours == theirs):
         return found

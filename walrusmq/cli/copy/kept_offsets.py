@@ -167,7 +167,8 @@ class PlacingCopy(PartitionCopy):
     async def _skip(self, end: int) -> None:
         """Cover the offsets before ``end`` with empty batches."""
         if end - self.target_end > modes.MAX_GAP:
-            raise Broken(modes.jump_in_words(self.where, self.target_end, end))
+            jump = modes.jump_in_words(self.where, self.target_end, end)
+            raise Failed(f"{jump}. Stop its producers, and run --failover, and then --append-late")
 
         # The target leaves a batch out of lag if it has a segment to itself. So the odd part goes first, between seals.
         if end - self.target_end >= JUMP_OFFSETS:

@@ -18,7 +18,7 @@ from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.client.records import Record
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry
 from walrusmq.runtime.timing import clocks
-from walrusmq.schemas.framing import unframe
+from walrusmq.schemas.framing import Framed, unframe
 
 RECHECK_S = 60.0
 """With --follow: how often all subjects are compared. In between, only the next id is asked for."""
@@ -40,6 +40,10 @@ async def find(side: Side, urls: str | None) -> SchemaRegistry | None:
         raise Failed(
             f"the {side.name}'s registry: {error}. Name it with --{side.option}-registry. {NO_SCHEMAS}"
         ) from None
+
+
+def _name_of(framed: Framed) -> int | str:
+    return framed.schema if isinstance(framed.schema, int) else str(framed.schema)
 
 
 class Schemas:
@@ -87,21 +91,35 @@ class Schemas:
 
             async for _, batch in job.source.batches(where, topic_id, start, ends[where], READ_COMMITTED):
                 for record in () if batch is None else job.source.records_in(where, batch):
-                    if record.offset >= start:
-                        self._note(topic.name, record)
+                    if record.offset >= start and (new := self._new_in(topic.name, record)):
+                        await self._note(topic.name, new)
             self._searched[topic_id, where] = max(start, ends[where])
 
         await job.read_each(ends, search_partition)
 
-    def _note(self, topic: str, record: Record) -> None:
-        for data, is_key in ((record.key, True), (record.value, False)):
-            if (framed := unframe(data or b"", record.headers, is_key=is_key)) and framed.schema:
-                name = framed.schema if isinstance(framed.schema, int) else str(framed.schema)
-                if name not in (named := self._named.setdefault(topic, set())):
-                    named.add(name)
-                    named.difference_update(self._unknown(named)[MAX_UNKNOWN_IDS:])
-                    if self._source and name in self._source.holders:
-                        self._compared_s = -math.inf
+    def _new_in(self, topic: str, record: Record) -> list[Framed]:
+        named = self._named.get(topic, ())
+        return [
+            framed
+            for data, is_key in ((record.key, True), (record.value, False))
+            if (framed := unframe(data or b"", record.headers, is_key=is_key))
+            and framed.schema
+            and _name_of(framed) not in named
+        ]
+
+    async def _note(self, topic: str, found: list[Framed]) -> None:
+        for framed in found:
+            name = _name_of(framed)
+            if self._source and isinstance(name, int) and await self._source.rules_out(name, framed.payload):
+                line = f"{topic} has data that begins like schema {name}, but doesn't fit it, and so doesn't bring it"
+                self._job.progress.notify(line)
+                continue
+
+            named = self._named.setdefault(topic, set())
+            named.add(name)
+            named.difference_update(self._unknown(named)[MAX_UNKNOWN_IDS:])
+            if self._source and name in self._source.holders:
+                self._compared_s = -math.inf
 
     def _unknown(self, named: set[int | str]) -> list[int | str]:
         """Those that the source hasn't listed. GUIDs and low ids come first, since they are least likely chance."""

@@ -1,7 +1,7 @@
 """Copies a schema registry over its REST API. Ids and versions are preserved, since records and schemas use them."""
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
@@ -10,8 +10,11 @@ from typing import Any, NamedTuple
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import for_each
 from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.registry.imports import parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, quoted
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.schemas.errors import AmbiguousMessage, InvalidSchema
+from walrusmq.schemas.formats import MissingExtra
 
 SCHEMAS_TOPIC = "_schemas"
 GLOBAL_CONFIG = "/config"
@@ -22,6 +25,8 @@ A soft-deleted version is imported in one round and deleted in the next. Only th
 schema be imported.
 """
 MAX_SUBJECTS = 1_000_000
+MAX_DOUBTED_BYTES = 16
+"""Longer data always brings the schema that it names. It may be encrypted, or beyond the limits of our decoders."""
 _CONTENT = ("schema", "schemaType", "references", "metadata", "ruleSet")
 _WAY_OUT = "use an empty registry, or add --no-schemas if your clients keep theirs"
 UNLISTED = (
@@ -135,6 +140,7 @@ class SourceRegistry(RegistrySide):
         """The versions that each id and GUID stands for."""
         self._contexts: dict[str, set[str]] = {}
         self._next_id = 1
+        self._readers: dict[int, Callable[[bytes], object] | None] = {}
 
     async def look(self) -> None:
         """List all versions."""
@@ -150,6 +156,33 @@ class SourceRegistry(RegistrySide):
         """Whether it has given out its next id since the last look."""
         unknown = (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN)
         return await self.ask("GET", f"/schemas/ids/{self._next_id}", unless=unknown) is not None
+
+    async def rules_out(self, schema_id: int, payload: bytes) -> bool:
+        """Whether the schema of this id can't have written these bytes. A 64-bit number can begin like an id."""
+        places = self.holders.get(schema_id)
+        if len(payload) > MAX_DOUBTED_BYTES or not places or any(place.context for place in places):
+            return False  # a record doesn't say which context its id belongs to
+
+        if schema_id not in self._readers:
+            self._readers[schema_id] = await self._reader_of(schema_id)
+        try:
+            if read := self._readers[schema_id]:
+                read(payload)
+        except AmbiguousMessage, RecursionError:
+            return False
+        except ValueError:
+            return True
+        return False
+
+    async def _reader_of(self, schema_id: int) -> Callable[[bytes], object] | None:
+        """None if the schema can't be used here. It is then copied, in case."""
+        try:
+            text = await self._client.schema(schema_id)
+            if text.schema_type == "JSON":  # serializers needn't validate
+                return json.loads
+            return (await parsed(self._client, text)).decode
+        except RegistryError, InvalidSchema, MissingExtra:
+            return None
 
     def subjects_of(self, topic: str) -> list[str]:
         """The subjects that are named after a topic, in any context."""
