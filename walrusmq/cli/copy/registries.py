@@ -97,20 +97,21 @@ class Schemas:
 
         await job.read_each(ends, search_partition)
 
-    def _new_in(self, topic: str, record: Record) -> list[Framed]:
+    def _new_in(self, topic: str, record: Record) -> list[tuple[Framed, bool]]:
+        """The schemas that no earlier record has named, and for each whether a header states it."""
         named = self._named.get(topic, ())
         return [
-            framed
+            (framed, len(framed.payload) >= len(data or b""))
             for data, is_key in ((record.key, True), (record.value, False))
             if (framed := unframe(data or b"", record.headers, is_key=is_key))
             and framed.schema
             and _name_of(framed) not in named
         ]
 
-    async def _note(self, topic: str, found: list[Framed]) -> None:
-        for framed in found:
+    async def _note(self, topic: str, found: list[tuple[Framed, bool]]) -> None:
+        for framed, is_stated in found:
             name = _name_of(framed)
-            if self._source and isinstance(name, int) and await self._source.rules_out(name, framed.payload):
+            if not is_stated and self._source and await self._source.rules_out(int(name), framed.payload):
                 line = f"{topic} has data that begins like schema {name}, but doesn't fit it, and so doesn't bring it"
                 self._job.progress.notify(line)
                 continue
