@@ -222,6 +222,7 @@ async def test_a_tombstone_goes_on_time_in_a_quiet_topic_even_after_a_restart(tm
         assert (node.metrics.compactions, await contents(wire)) == (1, [(1, "b", "1")])
 
 
+@pytest.mark.usefixtures("unsliced")
 async def test_unchanged_segments_are_not_written_and_an_idle_check_does_not_look_at_them(tmp_path):
     files, calls = CountedFiles(), []
     async with a_node(tmp_path, files=files, log_cleaner_backoff_ms=600_000, monitor_check_ms=600_000) as (node, wire):
