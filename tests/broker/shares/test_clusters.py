@@ -255,10 +255,14 @@ async def test_metrics_count_each_record_once_and_keep_the_backlog_of_a_group_wi
     async with await Sharer.at(nodes[0], partitions=ALL, gateway=True) as a:
         await a.take(9)
         assert await a.acknowledge((0, 0, ACCEPT), (1, 2, REJECT)) == OK
+        async with asyncio.timeout(PATIENCE_S):  # a rejected job is finished once its dead letter is stored
+            while (await share_metrics(nodes))["backlog_entries g t"] > 6:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
         assert nodes[1].services.shares().expire_locks("g", offset=1) == 1
         assert await share_metrics(nodes) == {
             "backlog_entries g t": 6, "in_flight_records g t": 5, "sessions": 3, "delivered_records_total": 9,
             "acknowledged_records_total accept": 1, "acknowledged_records_total reject": 2, "expired_locks_total": 1,
+            "dead_letters_total": 2,
         }  # fmt: skip
         assert await a.close() == OK
     await put(nodes, "t", b"3")
