@@ -118,9 +118,13 @@ def main() -> int:
     with Broker() as broker:
         results = list(measure(broker.schema_registry_url, options.seed, options.schemas, options.format or FORMATS))
 
-    for job in (*dict.fromkeys(result.job for result in results), ""):
-        ratios = [result.ratio for result in results if job in result.job]
-        print(f"{job or 'all':15} median {statistics.median(ratios):.2f}, worst {max(ratios):.2f}")
+    ratios = [result.ratio for result in results]
+    by_job: dict[str, list[float]] = {}
+    for result in results:
+        by_job.setdefault(result.job, []).append(result.ratio)
+
+    for job, own in (by_job | {"all": ratios}).items():
+        print(f"{job:15} median {statistics.median(own):.2f}, worst {max(own):.2f}")
     for worst in sorted(results, reverse=True)[:SHOWN]:
         print(
             f"{worst.ratio:.2f}: {worst.job}, schema {worst.number}, {worst.size_bytes:,} bytes, {worst.our_us:.1f} µs"

@@ -18,7 +18,7 @@ from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.client.records import Record
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry
 from walrusmq.runtime.timing import clocks
-from walrusmq.schemas.framing import Framed, unframe
+from walrusmq.schemas.framing import unframe
 
 RECHECK_S = 60.0
 """With --follow: how often all subjects are compared. In between, only the next id is asked for."""
@@ -40,10 +40,6 @@ async def find(side: Side, urls: str | None) -> SchemaRegistry | None:
         raise Failed(
             f"the {side.name}'s registry: {error}. Name it with --{side.option}-registry. {NO_SCHEMAS}"
         ) from None
-
-
-def _name_of(framed: Framed) -> int | str:
-    return framed.schema if isinstance(framed.schema, int) else str(framed.schema)
 
 
 class Schemas:
@@ -91,26 +87,21 @@ class Schemas:
 
             async for _, batch in job.source.batches(where, topic_id, start, ends[where], READ_COMMITTED):
                 for record in () if batch is None else job.source.records_in(where, batch):
-                    if record.offset >= start and (new := self._new_in(topic.name, record)):
-                        await self._note(topic.name, new)
+                    if record.offset >= start:
+                        await self._note(topic.name, record)
             self._searched[topic_id, where] = max(start, ends[where])
 
         await job.read_each(ends, search_partition)
 
-    def _new_in(self, topic: str, record: Record) -> list[tuple[Framed, bool]]:
-        """The schemas that no earlier record has named, and for each whether a header states it."""
-        named = self._named.get(topic, ())
-        return [
-            (framed, len(framed.payload) >= len(data or b""))
-            for data, is_key in ((record.key, True), (record.value, False))
-            if (framed := unframe(data or b"", record.headers, is_key=is_key))
-            and framed.schema
-            and _name_of(framed) not in named
-        ]
+    async def _note(self, topic: str, record: Record) -> None:
+        for data, is_key in ((record.key or b"", True), (record.value or b"", False)):
+            if not ((framed := unframe(data, record.headers, is_key=is_key)) and framed.schema):
+                continue
+            name = framed.schema if isinstance(framed.schema, int) else str(framed.schema)
+            if name in self._named.get(topic, ()):
+                continue
 
-    async def _note(self, topic: str, found: list[tuple[Framed, bool]]) -> None:
-        for framed, is_stated in found:
-            name = _name_of(framed)
+            is_stated = len(framed.payload) >= len(data)  # by a header, since the id took none of the data
             if not is_stated and self._source and await self._source.rules_out(int(name), framed.payload):
                 line = f"{topic} has data that begins like schema {name}, but doesn't fit it, and so doesn't bring it"
                 self._job.progress.notify(line)

@@ -168,7 +168,7 @@ class SourceRegistry(RegistrySide):
         try:
             if read := self._readers[schema_id]:
                 read(payload)
-        except AmbiguousMessage, RecursionError:
+        except AmbiguousMessage:
             return False
         except ValueError:
             return True
