@@ -7,8 +7,8 @@
 - ``compatibility`` says why one type can't read another's data, and ``logical_changes`` what a registry overlooks.
   ``renames`` finds the fields that may have lost their old values.
 - ``encoder`` and ``decoder`` generate the code, with the help of ``generating``. Begin there.
-- ``binary`` reads and writes long numbers for that code. ``values`` checks unusual values, and ``unions`` chooses a
-  branch, with the help of ``rounding``.
+- ``binary`` reads and writes long numbers for that code. ``runs`` reads many items of an array at once. ``values``
+  checks unusual values, and ``unions`` chooses a branch, with the help of ``rounding``.
 - ``resolver`` decides how a reader's schema takes a writer's data.
 - ``logical`` converts dates, times, decimals and UUIDs.
 """

@@ -24,33 +24,38 @@ SPANS = tuple(count + 1 for count in COUNTS)
 """The same for a length, together with its own byte."""
 FLOATS = {"float": struct.Struct("<f"), "double": struct.Struct("<d")}
 
+_WORTHS = [tuple((byte & 127) << 7 * place >> 1 for byte in range(256)) for place in range(MAX_VARINT_BYTES)]
+"""What a byte adds to a number's size at each place. The lowest bit of the first byte is the sign."""
+_FIRST, _SECOND, _THIRD = _WORTHS[:3]
+_LATER = tuple(enumerate(_WORTHS))[3:]
+_CONTINUATIONS = tuple(int.from_bytes(b"\x80" * count) for count in range(MAX_VARINT_BYTES))
+"""The bits that say that another byte follows, for so many bytes."""
+
 
 def read_number(data: bytes, at: int) -> tuple[int, int]:
     """Read a number, whatever its size. The first bytes are spelled out, because a loop takes twice as long."""
     try:
-        if (zigzag := data[at]) < 128:
+        if (first := data[at]) < 128:
+            size = first >> 1
             at += 1
         elif (second := data[at + 1]) < 128:
-            zigzag += (second << 7) - 128
+            size = _FIRST[first] + _SECOND[second]
             at += 2
         elif (third := data[at + 2]) < 128:
-            zigzag += (second << 7) + (third << 14) - 0x4080
+            size = _FIRST[first] + _SECOND[second] + _THIRD[third]
             at += 3
         else:
-            zigzag += (second << 7) + (third << 14) - 0x204080
-            at += 3
-            shift = 21
-            while (byte := data[at]) > 127:
-                if shift == 7 * (MAX_VARINT_BYTES - 1):
-                    raise Mismatch(f"a number is longer than {MAX_VARINT_BYTES} bytes")
-                zigzag += (byte - 128) << shift
-                shift += 7
-                at += 1
-            zigzag += byte << shift
-            at += 1
+            size = _FIRST[first] + _SECOND[second] + _THIRD[third]
+            for place, worth in _LATER:
+                size += worth[byte := data[at + place]]
+                if byte < 128:
+                    break
+            else:
+                raise Mismatch(f"a number is longer than {MAX_VARINT_BYTES} bytes")
+            at += place + 1
     except IndexError:
         raise Mismatch(ENDS_EARLY) from None
-    return ~(zigzag >> 1) if zigzag & 1 else zigzag >> 1, at
+    return ~size if first & 1 else size, at
 
 
 def out_of_range(number: int, kind: str) -> Mismatch:
@@ -98,7 +103,19 @@ def read_floats(data: bytes, at: int, count: int, items: list[float], layout: st
 
 
 def write_number(out: bytearray, number: int) -> None:
+    """Write a number of up to 64 bits."""
     zigzag = number + number if number >= 0 else ~(number + number)
+    if zigzag >= 2**28:
+        # Open a gap after each 7 bits, by moving the upper half of ever smaller groups. Adding 15 times a part moves it
+        # by 4 bits. From five bytes on, that is faster than the loop.
+        size_bytes = (zigzag.bit_length() + 6) // 7
+        zigzag += (zigzag & 0xFF00_0000_0000_0000) * 255
+        zigzag += (zigzag & 0x00FF_FFFF_F000_0000) * 15
+        zigzag += (zigzag & 0x0FFF_C000_0FFF_C000) * 3
+        zigzag += zigzag & 0x3F80_3F80_3F80_3F80_3F80
+        out += (zigzag | _CONTINUATIONS[size_bytes - 1]).to_bytes(size_bytes, "little")
+        return
+
     while zigzag > 127:
         out.append(zigzag & 127 | 128)
         zigzag >>= 7

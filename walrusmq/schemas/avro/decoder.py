@@ -12,7 +12,7 @@ from functools import partial
 from types import NoneType
 from typing import Any, NamedTuple
 
-from walrusmq.schemas.avro import binary, resolver
+from walrusmq.schemas.avro import binary, resolver, runs
 from walrusmq.schemas.avro.compatibility import branch_for
 from walrusmq.schemas.avro.encoder import Encoder
 from walrusmq.schemas.avro.generating import FAULTS, Function, Functions, Variable, located
@@ -252,9 +252,31 @@ class _Reading(Function):
             self.line(f"at = read_floats(data, at, count, {items}, {self.name(layout)})")
             return
 
+        self.line(f"stop = len({items}) + count")
+        if run := self._run(writer, reader, conversion):
+            read, argument = map(self.name, run)
+            self.line(f"if count >= {runs.MIN_ITEMS}: at = {read}(data, at, count, {items}, {argument})")
+
         index = self.fresh("index")
-        with self.block(f"for {index} in range(len({items}), len({items}) + count):"), self.inside(Variable(index)):
+        with self.block(f"for {index} in range(len({items}), stop):"), self.inside(Variable(index)):
             self.line(f"{items}.append({self._value(writer, reader, conversion)})")
+
+    def _run(self, writer: Type, reader: Type, conversion: Conversion) -> tuple[Callable[..., int], Any] | None:
+        """The function of `runs` for these items and its last argument, if they are kept as they are stored."""
+        if writer.kind != reader.kind or writer.kind not in ("int", "long", "boolean", "enum"):
+            return None
+        try:
+            kind, steps = resolver.scalar_reading(reader, writer, as_json=self._as_json)
+        except Mismatch:
+            return None
+        if steps or not _keeps(conversion, kind):
+            return None
+
+        if kind == "enum":
+            return runs.read_choices, dict(zip(range(0, 128, 2), writer.symbols, strict=False))
+        if kind == "boolean":
+            return runs.read_choices, {0: False, 1: True}
+        return runs.read_numbers, INTEGER_BITS[kind]
 
     def _entries(self, items: str, writer: Type, reader: Type, conversion: Conversion) -> None:
         with self.block("for _ in range(count):"):
@@ -272,7 +294,7 @@ class _Reading(Function):
         for step in steps:
             self.line(f"{value} = {self.name(step)}({value})")
 
-        if conversion in (PLAIN, NAMED) or (not steps and _CLASSES[kind] in conversion.kept):
+        if conversion in (PLAIN, NAMED) or (not steps and _keeps(conversion, kind)):
             return value
         if not steps:
             return self._converted(value, conversion if kind == "null" else conversion.narrowed(None))
@@ -307,6 +329,11 @@ class _Reading(Function):
                 self._index(len(writer.symbols), "symbol")
                 self.line(f"{value} = {self.name(writer.symbols)}[index]")
         return value
+
+
+def _keeps(conversion: Conversion, kind: str) -> bool:
+    """Whether a stored value of this kind needs no conversion."""
+    return conversion in (PLAIN, NAMED) or _CLASSES[kind] in conversion.kept
 
 
 def _of_each_branch(conversion: Conversion, writer: Type, reader: Type) -> list[Conversion]:

@@ -96,7 +96,10 @@ class AvroSchema(Schema):
         return list(possible_renames(old._root, self._root))
 
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
-        encoder = self._json_encoder if as_json else self._object_encoder if is_object(value) else self._encoder
+        if as_json:
+            encoder = self._json_encoder
+        else:
+            encoder = self._object_encoder if type(value) is not dict and is_object(value) else self._encoder
         try:
             return encoder.encode(self._root, value, Budget())
         except (Mismatch, LimitExceeded) as error:

@@ -51,6 +51,11 @@ class Branches:
         self.order: Callable[[Any], list[int]] = lru_cache(MAX_CLASSES_PER_TYPE)(self._order)
         """The branches that may take a value of a class, in the order in which they are tried."""
 
+        self._by_fields: dict[tuple[Any, ...], list[int] | None] = {}
+        """The branches that may take a dict with just the fields of some record. Each list is made at its first use."""
+        if self._kinds.count("record") > 1 and "map" not in self._kinds and form is not Form.DEFAULT:
+            self._by_fields = dict.fromkeys(tuple(branch.fields) for branch in union.members if branch.fields)
+
     def write(self, value: Any, out: bytearray, depth: int, budget: Budget) -> None:
         """Try the branches in turn. If none fits, raise the error of the one that came furthest."""
         if type(value) not in PLAIN_CLASSES or (type(value) is dict and self._form is Form.OBJECT):
@@ -87,6 +92,8 @@ class Branches:
         order = self.order(type(value))
         if type(value) is Fields:  # Two records may have the same fields.
             order = self._by_name.get(value.name) or order
+        elif self._by_fields and type(value) is dict and (names := tuple(value)) in self._by_fields:
+            order = self._by_fields[names] or self._with_fields(names, order)
         if self._may_round and len(order) > 1:
             order = sorted(order, key=lambda index: rounds(self._union.members[index], value, depth, budget))
 
@@ -96,6 +103,12 @@ class Branches:
         if isinstance(value, dict) and len(value) == 1 and self._form is Form.JSON:
             return bare + self._named(*next(iter(value.items())))
         return bare
+
+    def _with_fields(self, names: tuple[str, ...], order: list[int]) -> list[int]:
+        members = self._union.members
+        found = [index for index in order if all(name in members[index].fields for name in names)]
+        self._by_fields[names] = found
+        return found
 
     def _named(self, name: Any, content: Any) -> list[tuple[int, Any]]:
         found = isinstance(name, str) and (self._by_label.get(name) or self._by_name.get(name))
