@@ -7,25 +7,21 @@ Each side must read the other's records as equal. The sides take turns, and each
 import argparse
 import json
 import random
-import statistics
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from typing import Any, NamedTuple
 
 from benchmarks.drawn_shapes import Shape, as_avro, as_json_schema, as_protobuf_class, draw, value_of
+from benchmarks.ratios import Result, compared, report
 from walrusmq.client import SchemaDeserializer, SchemaSerializer
 from walrusmq.testing import Broker
 
-MAX_WORST = 1.0
-MAX_MEDIAN = 0.4
 FORMATS = ("avro", "json", "protobuf")
 VALUES = 20
 ROUNDS = 5
 ROUND_S = 0.01
 """A round repeats its values until it has taken this long."""
-SHOWN = 5
 
 
 class Side(NamedTuple):
@@ -33,16 +29,6 @@ class Side(NamedTuple):
 
     write: Callable[[Any], Any]
     read: Callable[[Any], Any]
-
-
-class Result(NamedTuple):
-    """One job of one drawn schema."""
-
-    ratio: float
-    job: str
-    number: int
-    size_bytes: int
-    our_us: float
 
 
 def _sides(url: str, topic: str, form: str, schema: Any) -> tuple[Side, Side]:
@@ -101,11 +87,10 @@ def measure(url: str, seed: int, count: int, forms: Sequence[str] = FORMATS) -> 
             if not values == list(map(ours.read, records)) == [theirs.read(ours.write(value)) for value in values]:
                 raise RuntimeError(f"a value of {form} schema {number} of seed {seed} has changed")
 
-            result = partial(Result, number=number, size_bytes=sum(map(len, records)) // VALUES)
+            name = f"schema {number}, {sum(map(len, records)) // VALUES:,} bytes"
             for way, inputs in (("write", values), ("read", records)):
                 rounds = [[_cpu_s(getattr(side, way), inputs) for side in (ours, theirs)] for _ in range(ROUNDS)]
-                our_s, their_s = map(min, zip(*rounds, strict=True))
-                yield result(our_s / their_s, f"{form} {way}", our_us=our_s * 1e6)
+                yield compared(f"{form} {way}", name, rounds)
 
 
 def main() -> int:
@@ -117,19 +102,7 @@ def main() -> int:
 
     with Broker() as broker:
         results = list(measure(broker.schema_registry_url, options.seed, options.schemas, options.format or FORMATS))
-
-    ratios = [result.ratio for result in results]
-    by_job: dict[str, list[float]] = {}
-    for result in results:
-        by_job.setdefault(result.job, []).append(result.ratio)
-
-    for job, own in (by_job | {"all": ratios}).items():
-        print(f"{job:15} median {statistics.median(own):.2f}, worst {max(own):.2f}")
-    for worst in sorted(results, reverse=True)[:SHOWN]:
-        print(
-            f"{worst.ratio:.2f}: {worst.job}, schema {worst.number}, {worst.size_bytes:,} bytes, {worst.our_us:.1f} µs"
-        )
-    return int(max(ratios) > MAX_WORST or statistics.median(ratios) > MAX_MEDIAN)
+    return report(results)
 
 
 if __name__ == "__main__":
