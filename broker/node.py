@@ -21,11 +21,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins, port_security
+from walrusmq.broker.assembly.add_ons import Overview, SchemaRegistry
 from walrusmq.broker.assembly.client_ports import ClientPorts
 from walrusmq.broker.assembly.cluster_settings import SettingsLog, adopt_settings
 from walrusmq.broker.assembly.components import build_object_store, build_parts, build_services, build_store
 from walrusmq.broker.assembly.coordinators import Coordinators
-from walrusmq.broker.assembly.schema_registry import SchemaRegistry
 from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.bucket_interface import Bucket
 from walrusmq.broker.cluster.cluster import Cluster
@@ -115,6 +115,7 @@ class Node:
         self.monitoring = Monitoring(parts, services, partitions, ports, self.object_store, self._describe_ports)
         services.reads = ports.reads
         services.diagnostics = self.monitoring.diagnostics
+        self.overview = Overview(services, self.monitoring.diagnostics, parts.encryption)
 
         self._stop = Stop(
             parts,
@@ -241,7 +242,7 @@ class Node:
             self.gateway_address = self._ports.bind_gateway(settings.gateway_listen)
 
         self._opened.push_async_callback(self.monitoring.stop)
-        self.http_address = await self.monitoring.start()
+        self.http_address = await self.monitoring.start(self.overview.pages)
 
     async def _open_partitions(self, verdict: FolderVerdict) -> None:
         """Recover the partitions, and then start the components that read them or keep their state in topics."""

@@ -8,4 +8,5 @@
 - ``records`` has record batches. ``error_codes`` and ``errors`` have Kafka's errors, as numbers and as exceptions.
 - ``member_data`` decodes the subscriptions and assignments of classic groups.
 - ``acls`` and ``scram`` are what clients and broker share of authorization and authentication.
+  ``gaps`` and ``lag`` are their common rules for counting offsets, and ``topic_partition`` names a partition.
 """

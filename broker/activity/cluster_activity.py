@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.security.authorizer import Access
-    from walrusmq.client.offsets.gaps import Gaps
+    from walrusmq.protocol.gaps import Gaps
 
 TIMEOUT_MS = 900
 """A node that takes longer to respond counts as silent. Its previous report stays in use."""

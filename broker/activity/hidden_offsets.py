@@ -11,9 +11,9 @@ from collections import deque
 from collections.abc import Generator, Iterable, Sequence
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.client.offsets.counting import MAX_COUNTED_OFFSETS
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.lag import MAX_COUNTED_OFFSETS
 from walrusmq.protocol.records.header import HEADER_BYTES, PLACED, BatchHeader, parse_header
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.timing.time_slicer import Steps

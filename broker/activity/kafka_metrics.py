@@ -16,10 +16,10 @@ from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import inherited_text, stored_type
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
-from walrusmq.client.offsets.lag import total_lag
 from walrusmq.findings.lags import Lag
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
+from walrusmq.protocol.lag import total_lag
 from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer

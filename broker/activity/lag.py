@@ -15,10 +15,10 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_compacted
-from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
-from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.applications import behind
 from walrusmq.findings.lags import Lag, Work
+from walrusmq.protocol.gaps import count_between, joined
+from walrusmq.protocol.lag import BEHIND_S, is_dropped, total_lag, unread_span
 from walrusmq.protocol.messages.internal.describe_activity import (
     GroupActivity,
     GroupOffsets,

@@ -11,11 +11,11 @@ from walrusmq.broker.activity.hidden_offsets import HiddenOffsets
 from walrusmq.broker.activity.record_times import describe_record_times
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal
-from walrusmq.client.offsets.gaps import count_between
-from walrusmq.client.offsets.lag import is_dropped
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.dead_letters import RedriveCursor
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.gaps import count_between
+from walrusmq.protocol.lag import is_dropped
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
     DescribeActivityResponse,

@@ -7,7 +7,7 @@ import logging
 import os
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.assembly import logins
+from walrusmq.broker.assembly import formatted_users, listed_users, logins
 from walrusmq.broker.cluster.closed_ports import check_before_registering
 from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
@@ -24,7 +24,6 @@ from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.consensus.sync_mark import MARK_FILE
-from walrusmq.kafka_images.provisioning import listed_users, prepared
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, record_use
 from walrusmq.segments.restarts.verdict import Action, Finding, FolderVerdict, judge
 from walrusmq.segments.stamps import Stamp
@@ -208,12 +207,12 @@ class Startup:
         image = self._parts.image
         proposer = self._parts.proposer
         await listed_users.remove_unlisted(settings, image, proposer, self._files)
-        await prepared.make_formatted_users(settings, proposer)
+        await formatted_users.create(settings, proposer)
         await logins.make_first_user(settings, image, proposer)
         await listed_users.set_listed(settings, image, proposer, self._files)
 
         if settings.listed_topics:
-            from walrusmq.kafka_images.provisioning.listed_topics import make_listed_topics
+            from walrusmq.broker.assembly.listed_topics import make_listed_topics
 
             await make_listed_topics(settings, image, proposer)
 

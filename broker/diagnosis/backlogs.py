@@ -8,11 +8,11 @@ from walrusmq.broker.activity.lag import OffsetSample, is_out_of_reach, next_rec
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
-from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.arrivals import Arrivals
 from walrusmq.findings.lags import Lag
 from walrusmq.findings.stuck_groups import Backlog, Suspect, list_suspects
 from walrusmq.findings.trends import Outlook, Trend, find_trend, read_rates
+from walrusmq.protocol.lag import BEHIND_S
 from walrusmq.protocol.messages.clients import UNMOVED_MS, ClientReport
 from walrusmq.runtime.timing.time_slicer import Steps
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import PartitionImage
-    from walrusmq.client.offsets.gaps import Gaps
+    from walrusmq.protocol.gaps import Gaps
 
 
 def gaps_of(partition: PartitionImage, offset: int = 0) -> Gaps:

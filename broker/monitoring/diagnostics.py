@@ -11,13 +11,13 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.activity.own_activity import OwnActivity
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.diagnosis.reports import ClusterReports
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.monitoring.load import LoadWatch
     from walrusmq.broker.monitoring.readiness import Readiness
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.assembly import ObjectStore
-    from walrusmq.broker.overview.pages import OverviewPages
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.security.gateway_tokens import Client
     from walrusmq.broker.server.dispatcher import Dispatcher
@@ -65,7 +65,7 @@ class NodeDiagnostics:
 
         self.ends = EndHistory(services)
         self._own_activity = OnDemand(self._new_own_activity)
-        self._overview = OnDemand(self._new_overview)
+        self._reports = OnDemand(self._new_reports)
         services.cluster.register_handlers(self._peer_handlers)
 
     def problems(self) -> list[str]:
@@ -96,19 +96,19 @@ class NodeDiagnostics:
 
     async def diagnose(self, user: Client, examined: list[int]) -> list[ReportedWarning]:
         """See `Diagnostics.diagnose`."""
-        overview = await self.load_overview()
-        return await overview.diagnose(user, examined)
+        reports = await self.load_reports()
+        return await reports.diagnose(user, examined)
 
     async def find_outlook(self, user: Client, group: str) -> GroupOutlook:
         """See `Diagnostics.find_outlook`."""
-        overview = await self.load_overview()
-        return await overview.find_outlook(user, group)
+        reports = await self.load_reports()
+        return await reports.find_outlook(user, group)
 
-    async def load_overview(self) -> OverviewPages:
-        """The overview's pages. A thread imports them, because that would hold the event loop for too long."""
-        if self._overview.started is None:
-            await import_in_thread("walrusmq.broker.overview.pages")
-        return self._overview()
+    async def load_reports(self) -> ClusterReports:
+        """The reports on the whole cluster. A thread imports them, because that would hold the event loop too long."""
+        if self._reports.started is None:
+            await import_in_thread("walrusmq.broker.diagnosis.reports")
+        return self._reports()
 
     def describe_health(self) -> NodeHealth:
         """The findings that only this node can compute, and the evidence for the other rules."""
@@ -127,10 +127,10 @@ class NodeDiagnostics:
         )
         return own_health(subject)
 
-    def _new_overview(self) -> OverviewPages:
-        from walrusmq.broker.overview.pages import OverviewPages
+    def _new_reports(self) -> ClusterReports:
+        from walrusmq.broker.diagnosis.reports import ClusterReports
 
-        return OverviewPages(self._services, self._own_activity(), self._parts.encryption)
+        return ClusterReports(self._services, self._own_activity())
 
     def _new_own_activity(self) -> OwnActivity:
         from walrusmq.broker.activity.own_activity import OwnActivity

@@ -1,9 +1,9 @@
-"""Builds a node's probes and metrics, and serves them and the overview over HTTP. It also logs slow requests.
+"""Builds a node's probes and metrics, and serves them and the add-ons' pages over HTTP. It also logs slow requests.
 
 Each costly part is loaded on first use, so it costs nothing until a page is requested.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,9 +17,8 @@ from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.monitoring.share_metrics import ShareMetrics
 from walrusmq.broker.on_demand import OnDemand
-from walrusmq.broker.overview import PATHS
 from walrusmq.broker.security.host_guard import admit, public_names
-from walrusmq.broker.server.http import MAX_LOGGING_IN, HttpRequest, HttpResponse, HttpServer
+from walrusmq.broker.server.http import MAX_LOGGING_IN, HttpServer, Page
 from walrusmq.metrics import LoopLag
 from walrusmq.metrics.catalogue import (
     CATCHING_UP,
@@ -122,7 +121,7 @@ class Monitoring:
         provide(STORE_UNSTORED_AGE, lambda: max(0, self.diagnostics.unstored_age_ms()) / 1000)
         provide(STORE_UNSTORED_LATE, lambda: int(store is not None and store.backlog.is_late))
 
-    async def start(self) -> HostPort:
+    async def start(self, more_pages: Mapping[str, Page]) -> HostPort:
         """Listen on ``http.listen``, and return the address with its real port. Raises OSError."""
         settings = self._services.settings
         address = settings.http_listen
@@ -133,7 +132,7 @@ class Monitoring:
             warnings = partial(without_names, warnings, "warning")
         services = self._services
         pages = endpoints(services.metrics, unready, warnings, services.slicer, self._before_scrape, services.access_of)
-        pages |= dict.fromkeys(PATHS, self._overview_page)
+        pages |= more_pages
         if settings.protection.is_on:
             from walrusmq.broker.security.page_guard import PageGuard
 
@@ -198,7 +197,3 @@ class Monitoring:
         totals = self._totals()
         await self._shares.refresh()
         await self._services.slicer.run(totals.refresh())
-
-    async def _overview_page(self, request: HttpRequest) -> HttpResponse:
-        overview = await self.diagnostics.load_overview()
-        return await overview.answer(request)

@@ -60,7 +60,7 @@ class ShareMetrics:
 
     async def _count_backlogs(self, stored: Stored) -> Counter[tuple[str, ...]]:
         from walrusmq.broker.metadata.offset_gaps import gaps_of  # it loads parts of the client
-        from walrusmq.client.offsets.lag import total_lag
+        from walrusmq.protocol.lag import total_lag
 
         node = self._node
         ends = await node.share_store().ends({(topic.id, index) for _, topic, index, _ in stored})

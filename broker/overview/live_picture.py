@@ -38,11 +38,11 @@ from walrusmq.broker.overview.live_findings import LiveFindings, node_states
 from walrusmq.broker.overview.page_commands import address_options, cluster_commands
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.broker.security.gateway_tokens import Client
-from walrusmq.client.offsets.lag import is_dropped
 from walrusmq.findings.finding import Finding, Remark, Verdict, problem
 from walrusmq.findings.lags import Lag
 from walrusmq.findings.placement import shares, still_to_move
 from walrusmq.findings.wording import printable, roughly
+from walrusmq.protocol.lag import is_dropped
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityResponse,
     GroupActivity,

@@ -11,9 +11,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.kafka_metrics import CONTENT_TYPE, KafkaMetrics
-from walrusmq.broker.activity.lag import LagWatch, count_lags
 from walrusmq.broker.cluster.registration import command_address
-from walrusmq.broker.diagnosis.diagnosis import Diagnosis
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.overview import FILES
 from walrusmq.broker.overview.live_picture import LivePicture
@@ -29,20 +27,18 @@ from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin.admin import Admin
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
-from walrusmq.findings.finding import to_wire
 from walrusmq.findings.lags import Lag
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.messages.clients import GroupOutlook
-from walrusmq.protocol.messages.describe_cluster import UNKNOWN, ReportedWarning
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN
 from walrusmq.runtime.network.address import is_loopback
 from walrusmq.runtime.timing.time_slicer import preferred
 from walrusmq.runtime.work.background import import_in_thread
 from walrusmq.runtime.work.tasks import SharedWork
 
 if TYPE_CHECKING:
-    from walrusmq.broker.activity.own_activity import OwnActivity
+    from walrusmq.broker.diagnosis.reports import ClusterReports
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.record_browser.viewers_registry import ViewersRegistry
     from walrusmq.broker.server.encryption import Encryption
@@ -73,8 +69,6 @@ SECURITY_HEADERS = {
 }
 STREAM_HEADERS = SECURITY_HEADERS | {"X-Accel-Buffering": "no"}
 """Without that header, nginx holds events back until its buffer is full."""
-DOCTOR_EXTRA_TIMEOUT_MS = 2_000
-"""``doctor`` asks only once, so it waits this much longer than a page for a busy node."""
 MAX_MEMBERS = 1_000
 """The limit on the group members that are listed. Further members are only counted."""
 MAX_PRODUCERS = 200
@@ -84,17 +78,17 @@ MAX_PRODUCERS = 200
 class OverviewPages:
     """Answers every path of the overview."""
 
-    def __init__(self, node: Services, own: OwnActivity, encryption: Encryption) -> None:
+    def __init__(self, node: Services, reports: ClusterReports, encryption: Encryption) -> None:
         self._node = node
         self._image = node.image
-        self._own = own
+        self._own = reports.own
         self._encryption = encryption
 
-        self._lag = LagWatch(node)
+        self._lag = reports.lag
         self._pictures: dict[object, LivePicture] = {}
         """The live cluster views, by their viewers' identity. Unused ones are dropped when a new one is created."""
 
-        self._scraped = ClusterActivity(node, own, include_health=False)
+        self._scraped = ClusterActivity(node, reports.own, include_health=False)
         """Scrapes poll the nodes separately, because a `LivePicture` relies on the changes since its own last poll."""
         self._scrapes = SharedWork()
 
@@ -106,29 +100,6 @@ class OverviewPages:
 
         self._waiting: Counter[str] = Counter()
         """How many clients wait for each page, by path."""
-
-    async def diagnose(self, user: Client, examined: list[int]) -> list[ReportedWarning]:
-        """The findings of the page that ``walrusmq doctor`` can't make itself. Concurrent callers share one poll."""
-        activity, lags = await self._scrapes.outcome(Diagnosis, self._poll_for_doctor)
-        findings = await Diagnosis(self._node, activity, user).for_doctor(lags, examined)
-        return to_wire(findings)
-
-    async def _poll_for_doctor(self) -> tuple[ClusterActivity, list[Lag]]:
-        activity = ClusterActivity(self._node, self._own, include_health=True, extra_timeout_ms=DOCTOR_EXTRA_TIMEOUT_MS)
-        await activity.refresh()
-        return activity, await self._lag.measure(activity)
-
-    async def find_outlook(self, user: Client, group: str) -> GroupOutlook:
-        """What the page and ``doctor`` would say of one group's lag, for ``walrusmq groups describe``."""
-        activity = await self._scrapes.outcome(GroupOutlook, self._poll_offsets)
-        lags = await self._node.slicer.run(count_lags(group, self._image, activity))
-        outlook = await Diagnosis(self._node, activity, user).of_group(group, lags)
-        return outlook.to_wire()
-
-    async def _poll_offsets(self) -> ClusterActivity:
-        activity = ClusterActivity(self._node, self._own, include_health=False)
-        await activity.refresh()
-        return activity
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """The file or the stream that is asked for."""

@@ -21,11 +21,11 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.offsets.counting import fetch_once
-from walrusmq.client.offsets.gaps import count_between, joined, start_of_last
 from walrusmq.client.offsets.lookups import EARLIEST, find_offsets
 from walrusmq.client.record_search import Search, may_name_schema
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.gaps import count_between, joined, start_of_last
 from walrusmq.protocol.records.batch import NO_TIMESTAMP
 from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.runtime.timing.clocks import is_ahead

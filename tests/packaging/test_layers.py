@@ -19,7 +19,7 @@ FOLDERS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol")
 MAY_IMPORT = {
     "cli": {"broker", "client", "protocol", "runtime"},
     "client": {"protocol", "runtime"},
-    "broker": {"consensus", "segments", "metrics", "client", "protocol", "runtime"},
+    "broker": {"consensus", "segments", "metrics", "protocol", "runtime"},
     "consensus": {"protocol", "runtime"},
     "segments": {"protocol", "runtime"},
     "metrics": {"runtime"},

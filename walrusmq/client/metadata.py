@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol
 
 from walrusmq.protocol.messages.metadata import MetadataResponse
+from walrusmq.protocol.topic_partition import TopicPartition as TopicPartition
 
 NOBODY = -1
 """The id of a leader or controller that isn't known."""
@@ -26,24 +27,6 @@ def can_name_a_topic(name: object) -> bool:
     (True, False, False)
     """
     return isinstance(name, str) and 0 < len(name) <= MAX_TOPIC_NAME_LENGTH and name.isprintable()
-
-
-class TopicPartition(NamedTuple):
-    """A partition of a topic.
-
-    >>> print(TopicPartition("orders", 0))
-    orders-0
-
-    Args:
-        topic: The topic's name.
-        partition: The partition's number, counted from 0.
-    """
-
-    topic: str
-    partition: int
-
-    def __str__(self) -> str:
-        return f"{self.topic}-{self.partition}"
 
 
 class Node(NamedTuple):

@@ -4,13 +4,13 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, Remark, warning
 from walrusmq.findings.lags import CURSOR_COMMANDS, Lag
 from walrusmq.findings.load import overloaded_nodes
 from walrusmq.findings.queues import broken_queues, is_broken
 from walrusmq.findings.trends import Heading, read_rates
 from walrusmq.findings.wording import command, duration_text, roughly
+from walrusmq.protocol.lag import BEHIND_S
 from walrusmq.protocol.messages.clients import ClientReport, FullySpreadTopic
 from walrusmq.runtime.text.plurals import counted, some_of
 

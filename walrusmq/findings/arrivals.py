@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from itertools import accumulate
 
-from walrusmq.client.offsets.gaps import Gaps, count_between
+from walrusmq.protocol.gaps import Gaps, count_between
 
 SPANS_S = range(15, 91, 5)
 """Arrivals are counted over each of these last spans. One of them fits the rhythm of a job that writes each minute."""

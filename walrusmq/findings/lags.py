@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple, Self
 
-from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.trends import Trend
+from walrusmq.protocol.lag import BEHIND_S
 from walrusmq.protocol.messages.clients import UNMOVED_MS
 from walrusmq.protocol.messages.internal.describe_activity import NEVER, QueueOutcomes
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR

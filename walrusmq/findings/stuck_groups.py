@@ -6,8 +6,8 @@ Coordinators report the unmoved offsets. ``broker/diagnosis/backlogs.py`` finds 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.messages.clients import ClientReport, UnmovedOffsets
+from walrusmq.protocol.topic_partition import TopicPartition
 
 
 class Suspect(NamedTuple):

@@ -6,10 +6,10 @@ from enum import StrEnum
 from itertools import pairwise
 from typing import NamedTuple
 
-from walrusmq.client.metadata import TopicPartition
 from walrusmq.findings.arrivals import SPANS_S
 from walrusmq.findings.wording import roughly
 from walrusmq.protocol.messages.clients import ClientReport, GroupOutlook, RestingPartition, TopicTrend
+from walrusmq.protocol.topic_partition import TopicPartition
 
 TOLERANCE = 0.05
 """Rates that differ by no more than this share count as equal."""

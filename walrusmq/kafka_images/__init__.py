@@ -5,7 +5,6 @@ Kafka's images are Apache's, Bitnami's and Confluent's. The package has a part f
 1. ``service_command`` runs the service's ``command:`` with the variables in ``bitnami``, for the command line.
 2. ``commands`` replaces Kafka's shell scripts, such as ``kafka-server-start.sh`` and ``kafka-topics.sh``.
 3. ``settings`` translates ``KAFKA_*`` variables and ``server.properties`` into our settings, for `Settings.load`.
-4. ``provisioning`` creates the users and topics that the deployment lists, for `Node.start`.
 
-The rest of WalrusMQ imports this package only at the few places that pyproject.toml lists.
+It all runs before the node. The result is a `Settings`, which also lists the users and topics that the node creates.
 """

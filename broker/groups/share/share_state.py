@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.members import GroupsMemory
-from walrusmq.client.offsets.gaps import Gaps, count_between
 from walrusmq.protocol.errors import FencedLeaderEpoch, FencedStateEpoch, InvalidRequest
+from walrusmq.protocol.gaps import Gaps, count_between
 
 #: The start offset until the leader has applied ``share.auto.offset.reset``.
 NO_OFFSET = -1

@@ -76,7 +76,7 @@ const unreadFrom = (offset, { open, gaps, hidden }) => Math.max(0, recordsFrom(o
 
 /**
  * A group's lag in the partition at a place in its columns, or null if it is unknown. Those of a queue also say how much
- * after its offset is done. This and `totalLag` follow walrusmq/client/offsets/lag.py, since only changed offsets are sent.
+ * after its offset is done. This and `totalLag` follow protocol/lag.py, since only changed offsets are sent.
  */
 export function lagAt([, offsets, done], at, chain) {
   if (!chain?.hasLeader) return null

@@ -11,9 +11,9 @@ from walrusmq.broker.activity.lag import LagWatch, count_lags
 from walrusmq.broker.activity.unreported import Unreported
 from walrusmq.broker.metadata.commands import DeleteTopic, MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.lags import Lag
 from walrusmq.protocol.coverage import ListedShards
+from walrusmq.protocol.lag import BEHIND_S
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse as Report
 from walrusmq.protocol.messages.internal.describe_activity import (
     LongTransaction,

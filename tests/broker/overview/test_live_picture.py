@@ -90,8 +90,8 @@ async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:
         async with watching(node) as first, watching(node) as second:
             await first.next()
             await second.next()
-            assert node.monitoring.diagnostics._overview.started is not None
-            picture = node.monitoring.diagnostics._overview.started._pictures[None, False]
+            assert node.overview.loaded is not None
+            picture = node.overview.loaded._pictures[None, False]
             assert picture.viewers == 2
             assert picture._ticking is not None
         await until(lambda: picture.viewers == 0)

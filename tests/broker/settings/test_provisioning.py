@@ -3,11 +3,11 @@
 import pytest
 from support.nodes.bench import untimed
 
+from walrusmq.broker.assembly.listed_topics import make_listed_topics
+from walrusmq.broker.assembly.listed_users import FILE_NAME, remove_unlisted, set_listed
 from walrusmq.broker.metadata.users import setting
 from walrusmq.broker.settings import SettingError
 from walrusmq.broker.settings.value_types import HiddenText
-from walrusmq.kafka_images.provisioning.listed_topics import make_listed_topics
-from walrusmq.kafka_images.provisioning.listed_users import FILE_NAME, remove_unlisted, set_listed
 from walrusmq.protocol.errors import RequestTimedOut, ResourceNotFound, TopicAlreadyExists
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.disk.files import OsFiles

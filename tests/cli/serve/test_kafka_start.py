@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from walrusmq import Admin
+from walrusmq.broker.assembly import formatted_users
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.cli import main
 from walrusmq.kafka_images import service_command
 from walrusmq.kafka_images.commands import kafka_tools
-from walrusmq.kafka_images.provisioning import formatted_users
 from walrusmq.kafka_images.settings import image, start_line
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic

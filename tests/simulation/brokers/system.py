@@ -46,6 +46,7 @@ CLIENTS = ("client.consumer", "client.network", "client.producer", "client.share
 PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics", *CLIENTS)
 SINGLE_MODULES = ("walrusmq.client.process_calls",)
 NOT_SIMULATED = (
+    "walrusmq.broker.diagnosis.reports",
     "walrusmq.broker.overview.pages",
     "walrusmq.metrics.exporter",
     "walrusmq.runtime.work.loop_thread",

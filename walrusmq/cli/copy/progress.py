@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.gaps import Gaps, count_between
+from walrusmq.protocol.gaps import Gaps, count_between
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 

@@ -12,8 +12,7 @@ import click
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.moments import duration_text
-from walrusmq.client.offsets.gaps import BEHIND_S
-from walrusmq.client.offsets.lag import total_lag
+from walrusmq.protocol.lag import BEHIND_S, total_lag
 from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:

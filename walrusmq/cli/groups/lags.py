@@ -10,8 +10,8 @@ from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.wording import command
+from walrusmq.protocol.lag import is_dropped, total_lag, unread_span
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:

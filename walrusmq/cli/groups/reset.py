@@ -268,8 +268,8 @@ async def _shift_offsets(
 
 async def _step_back(admin: Admin, starts: Mapping[TopicPartition, int], count: int) -> dict[TopicPartition, int]:
     """The gap after a restore doesn't count."""
-    from walrusmq.client.offsets.gaps import start_of_last
     from walrusmq.client.offsets.lookups import find_gaps
+    from walrusmq.protocol.gaps import start_of_last
 
     gaps = await find_gaps(admin._cluster, (where.topic for where in starts))
     return {where: start_of_last(count, start, gaps.get(where, ())) for where, start in starts.items()}

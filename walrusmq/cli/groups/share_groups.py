@@ -10,7 +10,7 @@ from walrusmq.cli.groups.history import behind_text, lag_seconds, oldest, rebala
 from walrusmq.cli.groups.lags import GroupLag, lags_of_groups
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import tell
-from walrusmq.client.offsets.lag import total_lag
+from walrusmq.protocol.lag import total_lag
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:

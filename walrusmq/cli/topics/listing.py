@@ -9,8 +9,8 @@ from walrusmq.cli.topics.replicas import Replication, find_replication
 from walrusmq.client.admin.admin import Admin, TopicDescription
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.gaps import count_between
 from walrusmq.client.offsets.lookups import find_offsets, timestamp_of
+from walrusmq.protocol.gaps import count_between
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
 HEADINGS = ("TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "REPLICAS")

@@ -12,7 +12,7 @@ from walrusmq.runtime.text.shell_commands import command
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
     from walrusmq.client.admin.descriptions import PartitionDescription
-    from walrusmq.client.offsets.gaps import Gaps
+    from walrusmq.protocol.gaps import Gaps
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsResponsePartition
 
 AUTO: Final = "auto"

@@ -8,8 +8,8 @@ from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.cluster import bounded
 from walrusmq.client.offsets import counting, lookups
-from walrusmq.client.offsets.gaps import Gaps
 from walrusmq.client.records import IsolationLevel
+from walrusmq.protocol.gaps import Gaps
 
 COMMITTED = isolation_of("read_committed")
 GROUPS_PER_LIMIT = 16

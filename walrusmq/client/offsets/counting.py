@@ -16,15 +16,14 @@ from walrusmq.client.consumer.positions import Position
 from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.offsets.gaps import Gaps, count_between, joined, start_of_last
 from walrusmq.client.offsets.lookups import find_gaps
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.gaps import Gaps, count_between, joined, start_of_last
+from walrusmq.protocol.lag import MAX_COUNTED_OFFSETS
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.runtime.work.tasks import start_task
 
-MAX_COUNTED_OFFSETS = 1_000
-"""Longer ranges aren't read, because a few markers hardly change their count."""
 MAX_FETCHES = 4
 """The most fetches for counting one partition's range."""
 FETCH_BYTES = 256 << 10

@@ -10,9 +10,9 @@ from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.offsets.gaps import Gaps
 from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.gaps import Gaps
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponsePartition,

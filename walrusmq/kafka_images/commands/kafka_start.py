@@ -285,10 +285,10 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     """Save the users of --add-scram for the first start. A folder that a node has used stays as it is."""
     if not add_scram:
         return
+    from walrusmq.broker.assembly import formatted_users
     from walrusmq.broker.data_folder import IDENTITY_NAME
     from walrusmq.broker.settings import SettingError
     from walrusmq.broker.settings.node_settings import load_for_tool
-    from walrusmq.kafka_images.provisioning import formatted_users
     from walrusmq.kafka_images.settings import start_line
 
     users: formatted_users.Users = {}

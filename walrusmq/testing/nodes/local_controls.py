@@ -20,9 +20,9 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSA
 from walrusmq.broker.node import Node
 from walrusmq.certificates import Certificates
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.gaps import count_between
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower
+from walrusmq.protocol.gaps import count_between
 from walrusmq.runtime.timing import clocks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing.at_least_once.commit_check import CommitCheck

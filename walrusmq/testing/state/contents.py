@@ -8,8 +8,8 @@ from walrusmq.client import RecordMetadata
 from walrusmq.client.admin.descriptions import OPEN_STATES
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.gaps import Gaps, count_between
 from walrusmq.client.records import HeadersLike, IsolationLevel, Record
+from walrusmq.protocol.gaps import Gaps, count_between
 from walrusmq.runtime.timing import clocks
 from walrusmq.testing.results import Group
 from walrusmq.testing.waits import Waits

@@ -8,10 +8,10 @@ from walrusmq.broker.activity.hidden_offsets import MarkerScan, is_aborted
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.gaps import joined
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.gaps import joined
 from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.runtime.system import native

@@ -3,7 +3,7 @@
 from itertools import pairwise
 from random import Random
 
-from walrusmq.client.offsets.gaps import count_between, joined, start_of_last
+from walrusmq.protocol.gaps import count_between, joined, start_of_last
 
 END = 24
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from walrusmq.broker.assembly.schema_registry import SchemaRegistry
+from walrusmq.broker.assembly.add_ons import SchemaRegistry
 from walrusmq.broker.settings import SettingError
 from walrusmq.schemas import formats
 

@@ -2,7 +2,7 @@
 
 from itertools import product
 
-from walrusmq.client.offsets.lag import is_dropped, unread_span
+from walrusmq.protocol.lag import is_dropped, unread_span
 
 
 def test_the_unread_offsets_are_those_from_the_commit_on_that_still_exist():

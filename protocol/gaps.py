@@ -9,9 +9,6 @@ from collections.abc import Sequence
 type Gaps = Sequence[tuple[int, int]]
 """The first offset and the end of each range that lies in no segment of a partition, in order."""
 
-BEHIND_S = 30
-"""A group counts as behind at this lag. Clients commit every 5 seconds by default, so a few seconds are normal."""
-
 
 def joined(*lists: Gaps) -> Gaps:
     """Several lists of gaps as one, in order and without overlaps.

@@ -1,12 +1,17 @@
-"""Starts a node's schema registry and its HTTP port. The registry's code is imported only when it is needed."""
+"""Attaches a node's add-ons: the overview page with its record browser, and the schema registry.
+
+No other part of the node imports them, or the client that they use. Their code is imported only when it is needed.
+"""
 
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import OwnRegistry
 from walrusmq.broker.on_demand import OnDemand
+from walrusmq.broker.overview import PATHS
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.metrics.catalogue import REGISTRY_RESPONSES, REGISTRY_SIZE, REGISTRY_VERSIONS
 from walrusmq.protocol.errors import CoordinatorNotAvailable
+from walrusmq.runtime.work.background import import_in_thread
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -14,11 +19,37 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.monitoring.diagnostics import NodeDiagnostics
     from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.overview.pages import OverviewPages
     from walrusmq.broker.registry.coordinator import Registry
     from walrusmq.broker.registry.port import RegistryPort
     from walrusmq.broker.registry.shard import RegistryShard
+    from walrusmq.broker.server.encryption import Encryption
+    from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
     from walrusmq.runtime.network.address import Address
+
+
+class Overview:
+    """Owns the overview's pages, and loads them for the first request."""
+
+    def __init__(self, services: Services, diagnostics: NodeDiagnostics, encryption: Encryption) -> None:
+        self.pages: dict[str, Page] = dict.fromkeys(PATHS, self._answer)
+        """What the HTTP port serves for the overview, by path."""
+        self.loaded: OverviewPages | None = None
+        self._services = services
+        self._diagnostics = diagnostics
+        self._encryption = encryption
+
+    async def _answer(self, request: HttpRequest) -> HttpResponse:
+        if self.loaded is None:
+            reports = await self._diagnostics.load_reports()
+            await import_in_thread("walrusmq.broker.overview.pages")
+            from walrusmq.broker.overview.pages import OverviewPages
+
+            # Another request may have loaded them meanwhile.
+            self.loaded = self.loaded or OverviewPages(self._services, reports, self._encryption)
+        return await self.loaded.answer(request)
 
 
 class SchemaRegistry:

@@ -6,6 +6,11 @@ group runs or not. A partition's lag is unknown if it has no leader, or has reco
 
 from collections.abc import Collection, Iterable
 
+BEHIND_S = 30
+"""A group counts as behind at this lag. Clients commit every 5 seconds by default, so a few seconds are normal."""
+MAX_COUNTED_OFFSETS = 1_000
+"""Longer ranges aren't read for a lag, because a few markers hardly change their count."""
+
 
 def unread_span(committed: int | None, *, start: int, end: int) -> tuple[int, int] | None:
     """The offsets that a group has yet to read in a partition. The records among them are its lag.
