@@ -38,12 +38,6 @@ def copy_pictures(app):
     shutil.copytree(app.srcdir / "pictures", app.outdir / "pictures", dirs_exist_ok=True)
 
 
-def include_examples(app, page, source):
-    """Include an example below each link to it that is alone on its line. Code hosts can't render the directive."""
-    link = r"^\[.+\]\((\.\./\.\./examples/.+\.py)\)$"
-    source[0] = re.sub(link, r"\g<0>\n\n```{literalinclude} \1\n:language: python\n```", source[0], flags=re.MULTILINE)
-
-
 def add_navigation(app, page, source):
     """Build the sidebar from the index's lists of links. Code hosts can't render a toctree."""
     if page != "index":
@@ -60,6 +54,5 @@ def add_navigation(app, page, source):
 
 def setup(app):
     app.connect("source-read", add_navigation)
-    app.connect("source-read", include_examples)
     app.connect("builder-inited", copy_pictures)
     app.connect("autodoc-skip-member", skip_plain_fields)
