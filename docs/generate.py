@@ -169,14 +169,19 @@ def kafka_metrics() -> str:
 
 
 def commands() -> str:
-    """Each command with its flags. The flags for connecting are listed once, since most commands have them."""
+    """Each command with its flags. The flags that many commands share are listed once."""
     root = click.Context(cli.commands, info_name=cli.PROGRAM)
     every = {context.command_path: context for context in subcommands(root)}
-    connection = [row for row in flags(every["walrusmq topics list"]) if row in flags(every["walrusmq put"])]
-    connection = [row for row in connection if row[0] != "`--json`"]
+    shared = {
+        "connection flags": [row for row in flags(every["walrusmq topics list"]) if row in flags(every["walrusmq put"])],
+        "registry flags": [row for row in flags(every["walrusmq schemas list"]) if row[0].startswith("`--registry-")],
+    }
+
     summary = ((f"[`{name}`](#walrusmq-{name})", entry.meaning) for name, entry in cli.COMMANDS.items())
-    parts = [table(("command", "purpose"), summary), "## Connection flags\n", table(("flag", "meaning"), connection)]
-    return "\n".join([*parts, *(part for context in every.values() for part in command_parts(context, connection))])
+    parts = [table(("command", "purpose"), summary)]
+    for title, rows in shared.items():
+        parts += [f"## {title.capitalize()}\n", table(("flag", "meaning"), rows)]
+    return "\n".join([*parts, *(part for context in every.values() for part in command_parts(context, shared))])
 
 
 def subcommands(parent: click.Context) -> Iterator[click.Context]:
@@ -190,7 +195,7 @@ def subcommands(parent: click.Context) -> Iterator[click.Context]:
                 yield from subcommands(context)
 
 
-def command_parts(context: click.Context, connection: list[tuple[str, str]]) -> Iterator[str]:
+def command_parts(context: click.Context, shared: dict[str, list[tuple[str, str]]]) -> Iterator[str]:
     """The paragraphs about one command: its heading, description, usage, flags and examples."""
     command, path = context.command, context.command_path
     yield f"{'#' * len(path.split())} {path}\n"
@@ -198,9 +203,11 @@ def command_parts(context: click.Context, connection: list[tuple[str, str]]) -> 
     if not isinstance(command, click.Group):
         yield f"Usage: `{' '.join([path, *command.collect_usage_pieces(context)])}`\n"
     rows = flags(context)
-    if set(connection) <= set(rows):
-        rows = [row for row in rows if row not in connection]
-        yield "It accepts the [connection flags](#connection-flags).\n"
+    accepted = [title for title, common in shared.items() if set(common) <= set(rows)]
+    rows = [row for row in rows if not any(row in shared[title] for title in accepted)]
+    if accepted:
+        links = (f"the [{title}](#{title.replace(' ', '-')})" for title in accepted)
+        yield f"It accepts {' and '.join(links)}.\n"
     if isinstance(command, SettingsCommand):
         yield "It accepts each [setting](settings.md) `x.y.z` as the flag `--x-y-z`.\n"
     else:
@@ -213,10 +220,11 @@ def command_parts(context: click.Context, connection: list[tuple[str, str]]) -> 
 
 
 def flags(context: click.Context) -> list[tuple[str, str]]:
-    """The table rows for a command's visible flags, except for the flags of settings."""
+    """The table rows for a command's visible flags, except for the flags of settings and those that the page explains."""
     options = (each for each in context.command.params if isinstance(each, click.Option))
     records = (each.get_help_record(context) for each in options if not isinstance(each, SettingOption))
-    return [(f"`{names}`", help_as_markdown(text)) for names, text in filter(None, records)]
+    rows = [(f"`{names}`", help_as_markdown(text)) for names, text in filter(None, records)]
+    return [row for row in rows if row != ("`--json`", "Print JSON.") and row[0] != "`--help-all`"]
 
 
 def help_as_markdown(text: str) -> str:

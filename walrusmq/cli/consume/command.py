@@ -65,6 +65,12 @@ last record, the command exits with 1.
 
 If some records are unavailable, the command prints the rest and exits with 1. With --follow or --group, it never skips
 records.
+
+With a group, it also exits with 1 if a pipe's reader stands still for an hour, unless you pass --follow. It writes
+about a second's work ahead of that reader, and a rebalance waits up to a minute for those lines.
+
+A record that can't be decoded is printed as raw bytes. Finding the cluster's own registry needs describe-configs on the
+cluster. Your Kafka login is used there, but a SCRAM password is sent only over TLS. The same holds for produce.
 """
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop

@@ -55,6 +55,18 @@ A value that is certain to be stored wrong is always refused: a date that fits -
 exchanged, or 01:30 PM that the pattern would read as 01:30.
 
 With --format, --json only prints JSON, and the input isn't read as a dump.
+
+A file's name chooses its format: .jsonl or .ndjson, .json, .csv or .tsv, and otherwise lines. A blank line is an empty
+record, unless lines have keys or a schema. For records that are arrays, pass --format jsonl.
+
+A dump's records keep their partitions, unless the topic has too few. A new topic gets partitions up to the dump's
+highest, and default settings. If producers would put the keys elsewhere, a long pipe shows that only at its end, and
+the exit code is then 1. In a script, use `set -o pipefail`, since produce can't see that consume has failed.
+
+A dump may also have handwritten lines such as `{"key": "k", "value": {"price": 1.10}}`, or come from `kcat -J`, `rpk
+topic consume` or `kafkactl consume -o json -k --print-timestamps`. rpk loses binary data, and kafkactl's is loaded as
+base64 text. Kafka UI and Redpanda Console save decoded records, so for the exact bytes choose "Include raw data" in
+Console.
 """
 EXAMPLES = """
     walrusmq produce orders 'first order'              # one record

@@ -30,8 +30,31 @@ EXAMPLES = """
     walrusmq redrive dlq.orders --group billing --offset 7 --to orders.billing   # one letter, to one group
 """
 
+DETAILS = """
+It reads the dead letters of `process`, `groups skip`, share groups, Spring and Kafka Connect, whose group is `connect-`
+and the connector's name. A letter's headers choose its topic. So if others may write to TOPIC, check the topics that
+--dry-run names.
 
-@command("redrive", examples=EXAMPLES)
+Records keep their partition, key, value and headers, and get a new offset and timestamp. After an interruption, up to
+100 may be sent twice. Two runs that overlap send records twice. A later run may also repeat a record that several
+groups have given up: if the letters are those of Spring or Kafka Connect, or over 100,000 offsets apart, or after --to,
+--skip, --discard or a reset.
+
+A record that can't be sent stops its partition, and the exit code is 1. --skip doesn't skip it if the cause is a
+missing permission, a node that is down, or an open transaction. To skip any record, run `walrusmq groups reset
+walrusmq-redrive` with --topic, --partition and `--by 1`.
+
+In a compacted topic, a record is refused if its key has a newer value, or was deleted. That check can miss a value that
+is written while the command runs.
+
+Only the groups that have offsets, and that you may see, are named as other readers. --group and --offset can take a few
+hundred offsets, or about a hundred groups, out of turn in each partition.
+
+Decide on --all-copies with --dry-run, because the next run continues after the copies that were left out.
+"""
+
+
+@command("redrive", examples=EXAMPLES, details=DETAILS)
 @click.argument("topic")
 @click.option("--dry-run", is_flag=True, help="Say what would be sent, and change nothing.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")

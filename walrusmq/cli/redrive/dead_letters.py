@@ -2,6 +2,9 @@
 
 `Consumer.process`, ``groups skip``, Spring and Kafka Connect write a whole copy of the record, and add headers that say
 where it came from. A share group's dead letter may lack the copy, or its headers. Its record is then read again.
+
+If that job is gone, or another record has its offset, the letter can't be sent. Without ``__dlq.errors.topic.id``, only
+a record that is a minute newer than the letter counts as another.
 """
 
 import contextlib

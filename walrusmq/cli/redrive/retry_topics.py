@@ -3,6 +3,9 @@
 It retries all the other copies itself. A consumer that reads the topic *marks* each copy with a header that says which
 kind it is. A service that leaves the retries to another consumer doesn't, and nor does 0.12.0. Their copies are judged
 by their origins.
+
+Such first copies look like ordinary dead letters. They are left out only if a record of their topic is found that was
+given up. The search ends if a partition's next `MAX_SURVEYED_OFFSETS` records have no second copy.
 """
 
 from contextlib import suppress

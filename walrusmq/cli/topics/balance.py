@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, bootstrap: Servers) -> None:
     """Let the cluster choose the nodes of topics.
 
-    Only compacted topics need this, and only if you have assigned them by hand or created them before 0.7.0. From now
-    on, their partitions and data move when they are spread unevenly. `walrusmq nodes` shows what is still to move.
+    Only compacted topics need this, and only if you have assigned them by hand. From now on, their partitions and data
+    move when they are spread unevenly. `walrusmq nodes` shows what is still to move.
     """
     from walrusmq.client.admin.admin import Admin
 
