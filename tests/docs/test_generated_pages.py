@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.processes.pages import PAGES
+from support.processes.pages import CODE_OR_HEADING, PAGES, anchor_of
 from support.wire_vectors.vectors import read_vectors
 
 from walrusmq import __version__
@@ -16,9 +16,8 @@ from walrusmq.broker.handlers.api_versions import FEATURES
 ROOT = Path(__file__).parents[2]
 
 
-def anchors(page: Path) -> set[str]:
-    headings = re.findall(r"^#+ (.+)", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+def anchors(page: Path) -> list[str]:
+    return [anchor_of(title) for _, title in CODE_OR_HEADING.findall(page.read_text()) if title]
 
 
 @pytest.fixture(scope="module")
@@ -71,6 +70,12 @@ def test_every_page_and_heading_that_a_message_or_a_deployment_file_names_exists
     # A link that is put together from parts would escape these checks.
     in_parts = r"""\.md#["{]|(?:PAGE|page)\w*\}#|docs/\{"""
     assert [part for text in texts for part in re.findall(in_parts, text)] == []
+
+
+def test_no_page_of_the_manual_has_the_same_heading_twice() -> None:
+    """A link would lead to the first of the two."""
+    pages = {page: anchors(page) for page in (ROOT / "docs").rglob("*.md")}
+    assert [page for page, names in pages.items() if len(names) != len(set(names))] == []
 
 
 def test_the_start_page_lists_every_page() -> None:

@@ -11,11 +11,30 @@ PAGES = sorted(
     [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *ROOT.glob("tests/*.md"), *ROOT.glob("tests/*/*.md")]
 )
 LIMIT_S = 240
+CODE_OR_HEADING = re.compile(r"^```.*?^```|^(?P<marks>#+) (?P<title>[^\n]+)", re.DOTALL | re.MULTILINE)
 
 
-def snippets(page: str, language: str = "sh") -> list[str]:
-    """The code blocks of a page, such as ``docs/guides/backup.md``."""
-    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
+def anchor_of(heading: str) -> str:
+    """The name by which a link leads to a heading."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
+def text_of(link: str) -> str:
+    """A page, or one section with its subsections, such as ``docs/guides/topics.md#retention``."""
+    page, _, anchor = link.partition("#")
+    text = (ROOT / page).read_text()
+    if not anchor:
+        return text
+
+    headings = [found for found in CODE_OR_HEADING.finditer(text) if found["marks"]]
+    (first,) = (heading for heading in headings if anchor_of(heading["title"]) == anchor)
+    later = (each.start() for each in headings if each.start() > first.start() and each["marks"] <= first["marks"])
+    return text[first.start() : next(later, len(text))]
+
+
+def snippets(link: str, language: str = "sh") -> list[str]:
+    """The code blocks of a page, or of one of its sections."""
+    return re.findall(rf"^```{language}\n(.*?)^```", text_of(link), re.DOTALL | re.MULTILINE)
 
 
 def commands(snippet: str) -> list[str]:
