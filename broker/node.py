@@ -66,6 +66,16 @@ logger = logging.getLogger("walrusmq.node")
 class Node:
     """A broker in the running event loop: ``async with Node(settings) as node``, or ``start`` and ``stop``.
 
+    ``Settings.load`` takes settings by their dotted names, as text, numbers, booleans, paths or lists, and raises
+    SettingError for an invalid one. It ignores the environment and settings files unless you pass them:
+    ``environ=os.environ``, ``file="walrus.toml"``.
+
+    Give ``bootstrap_servers`` to clients. ``listen_address`` and ``http_address`` are ``(host, port)`` pairs, and
+    ``addresses`` has all listeners by name. The ``asyncio.Event`` ``has_failed`` is set on a fatal error, and
+    ``failure`` says why. Call `stop` then. A node starts only once, so create a new one for the same folder.
+
+    It logs below the logger ``walrusmq``, and also runs on uvloop and with ``asyncio.eager_task_factory``.
+
     Args:
         settings: The node's settings, from `Settings.load`. The node works on a copy.
         files: The file system. Tests pass one that injects disk faults.
@@ -182,8 +192,7 @@ class Node:
     async def start(self) -> None:
         """Open the data folder, recover what is in it, register, and serve.
 
-        Raises OSError if an address can't be listened on, SettingError for bad TLS files, an error from
-        ``data_folder`` if the folder can't be used, and RuntimeError if the node has been started before.
+        Raises OSError if an address can't be listened on, SettingError for bad TLS files, DataFolderError if the folder can't be used, and RuntimeError if the node has been started before.
         """
         if self._was_started:
             raise RuntimeError("a node starts only once: create a new Node with the same settings")

@@ -2,6 +2,18 @@
 
 Methods have the names and arguments of those in `walrusmq.client`, and return when the work is done. Each client has an
 event loop in a thread of its own. Ctrl-C interrupts every call.
+
+- A producer that you don't close delivers its remaining records when the program ends, also in Celery's children.
+- ``enqueue`` returns a ``concurrent.futures.Future``, and there is no ``send_nowait``. The callbacks of a partition run
+  in order.
+- With deserializers, name the types: ``blocking.Consumer[bytes, float]``.
+- They work under gevent, while a test freezes the clock, and in any number of threads.
+- Delivery callbacks run in the client's own thread, so they can't call that client. Nor can deserializers, which may
+  run there.
+- Serializers run in the thread that calls ``send`` or ``enqueue``. A client never runs two serializers or deserializers
+  at once.
+- ``enqueue``, loops and ``process`` pass many records to or from that thread at once, so they are about as fast as with
+  asyncio. ``send`` and ``commit`` wait for the broker each time.
 """
 
 import asyncio

@@ -17,7 +17,7 @@ from walrusmq.cli import main
 from walrusmq.testing import Broker
 
 DOCS = Path(__file__).parents[2] / "docs/guides"
-PAGES = ["quick-start.md", "clients.md", "from-aiokafka.md", "integrations.md", "queues.md"]
+PAGES = ["quick-start.md", "clients.md", "integrations.md", "queues.md"]
 CONTINUATIONS = {"clients.md": "../reference/python-clients.md"}
 """The snippets of these reference pages continue those of a guide."""
 NEED_AN_AUTHORIZER = {"create_acls", "delete_acls", "list_acls"}

@@ -1,4 +1,8 @@
-"""The clients' exceptions. Every message says what happened and what to do next."""
+"""The clients' exceptions. Every message says what happened and what to do next.
+
+Errors, records and results can be pickled, so a worker process can raise or return them. A copy of a queue's
+``ShareRecord`` can't be acknowledged, so keep the original.
+"""
 
 import functools
 import inspect

@@ -50,6 +50,31 @@ class WalrusBroker(KafkaBroker):
     Unless a subscriber has an ``ack_policy``, a message whose handler or publisher fails isn't committed. It is
     treated as in `Consumer.process`.
 
+    It differs from ``KafkaBroker`` in these ways:
+
+    - Publishing is idempotent, with ``acks="all"`` and lz4, unless you choose otherwise.
+    - With automatic acknowledgement, the group resumes at the first message whose handler didn't end, after a shutdown,
+      a crash or a rebalance.
+    - Without an ``ack_policy``, a failed message or batch is retried, and its partition pauses meanwhile. Each message
+      of a batch becomes a dead letter. Without ``group_id`` and ``dead_letter``, reading goes on after the retries.
+    - ``NackMessage`` counts as a failure there. ``AckMessage``, ``RejectMessage``, ``SkipMessage``, and a message that
+      no filter takes, count as handled.
+    - A router's subscriber can't state ``ACK_FIRST``, because FastStream doesn't keep that. State it for the router, or
+      use ``ACK``.
+    - A commit waits for what handlers have published with ``no_confirm``. If that fails, the commits stop until you
+      retrieve the error from its future.
+    - ``auto_offset_reset="latest"`` only says where a new group begins.
+    - A handler's ``message.consumer`` has the calls of aiokafka's consumer. But ``subscribe``, ``assign`` and
+      ``unsubscribe`` raise a ``SetupError``, and so do ``getone`` and ``getmany`` with partitions.
+      ``last_poll_timestamp`` is the time of the partition's last message.
+    - ``max_poll_interval_ms`` is enforced unless it has FastStream's default.
+    - An error in a rebalance ``listener`` is logged, and reading continues.
+    - ``publish_batch`` sends each message to the partition of its own key.
+    - Options that tune aiokafka's internals have no effect, such as ``max_batch_size``, ``fetch_max_bytes`` and
+      ``retry_backoff_ms``.
+    - These raise a ``SetupError``: ``transactional_id``, ``partitioner``, ``auto_offset_reset="none"``, and
+      ``partitions`` together with ``group_id``.
+
     Args:
         bootstrap_servers: The address of a broker, or a list of them.
         retries: How many more attempts a message gets before it becomes a dead letter.

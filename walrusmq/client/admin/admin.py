@@ -223,7 +223,11 @@ class Admin(AsyncioOnly):
         replication_factor: int = CLUSTER_DEFAULT,
         configs: Mapping[str, str] | None = None,
     ) -> None:
-        """Create a topic, and wait until it can be used."""
+        """Create a topic, and wait until it can be used.
+
+        To create it only if it is missing, catch BrokerError, and check that ``error.code.name`` is
+        ``"TOPIC_ALREADY_EXISTS"``. Unlike a look at `list_topics`, that is safe when several services start at once.
+        """
         topic = CreatableTopic(
             name=name,
             num_partitions=partitions,

@@ -71,6 +71,15 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
     record. A commit also waits for the records that the reading task has passed to `Producer.enqueue`. The three
     rebalance callbacks may be plain or async functions.
 
+    The callbacks may await `commit`, but can't read records or close the consumer.
+
+    Each ``for`` statement over `read` or `batches` is a new loop, and so is each ``anext(consumer.batches())``. Without
+    a group, a new loop goes on with the next record.
+
+    Several tasks or threads may share a consumer, or one of its iterators. Each record reaches one of them, and is
+    handled when the task that received it reads again. If you wrap ``getone()`` in ``create_task``, the next read by
+    any task counts.
+
     Args:
         bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
             them.
@@ -502,6 +511,12 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
 
         This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, whose records
         then come again. In both cases, the handlers get up to ``stop_timeout_ms`` to end.
+
+        At a stop or a rebalance, the records before a finished one are handled first, for up to half the timeout, so
+        that it can be committed. After `pause` or `seek`, no handler or retry begins for a paused or skipped record.
+
+        A context variable that an asyncio handler sets can reach later records, because each worker keeps its context.
+        Reset it before you return.
 
         >>> async def greet(record):
         ...     print("hello,", record.value)

@@ -1,4 +1,14 @@
-"""Sends the records that ``process`` gives up, so that they last long enough to be sent back."""
+"""Sends the records that ``process`` gives up, so that they last long enough to be sent back.
+
+In a *retry topic*, copies 1 to 3 are tried at once. Copies 4 to 8 are tried when they are 0.5, 1, 2, 4 and 8 seconds
+old, and copies 9 to 19 after 10 seconds. The 20th is given up. The waits overlap, so a copy holds up the next ones for
+at most 10 seconds, or 20 if another replica's clock is ahead. After a crash or an outage, a record may get a second
+series of copies.
+
+Two services may read each other's dead-letter topics. A letter that returns to a service in this way stays where it is,
+and an error is logged. If the service names the other's topic, and no pattern matches its own, that happens after 20
+rounds.
+"""
 
 import asyncio
 import logging

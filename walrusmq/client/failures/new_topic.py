@@ -1,4 +1,9 @@
-"""Creates a dead-letter topic that is never compacted, and treats its records no worse than their own topics do."""
+"""Creates a dead-letter topic that is never compacted, and treats its records no worse than their own topics do.
+
+Its retention and ``max.message.bytes`` are the highest of the consumer's topics, or the cluster's default if that is
+higher. A topic that is only compacted counts as having no limit. Uploads are off if one of those topics turns them off.
+A topic whose configs the consumer may not read is left out, with a warning.
+"""
 
 import logging
 import math

@@ -1,4 +1,12 @@
-"""Holds the records that have met one of the ``outage_errors``, and finds out when the outage is over."""
+"""Holds the records that have met one of the ``outage_errors``, and finds out when the outage is over.
+
+``process`` logs the outage, and tries one failed record of each partition after pauses of up to 5 s. It reads on until
+``concurrency`` records of a partition have failed, since later ones may succeed. If all attempts fail and it holds 4
+MiB of records, it reads only one new record per partition in each pause.
+
+If a bad record raises such an error, it is tried forever, and its partition's later records come again after each
+restart. If others succeed meanwhile, the log names it as probably bad.
+"""
 
 import asyncio
 import logging

@@ -58,6 +58,13 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
 
     Keys and values are bytes or strings, unless you pass serializers. None is sent as a null.
 
+    Records without a key are spread over the partitions, batch by batch. If the broker refuses a record, only that
+    record fails. One that fails after ``delivery_timeout_ms`` may have been stored. Our consumers unpack at most 256
+    MiB of a batch, so the producer refuses to compress a larger record.
+
+    ``max_buffer_bytes`` counts keys, values, headers and 24 bytes for each record. Python's objects take more. With
+    ``acks=0``, a record counts as sent once the operating system has it, which takes a round trip with TLS.
+
     Args:
         bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
             them.
@@ -520,6 +527,13 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
         that can never be stored. After OutcomeUnknown, or a cancellation as the block ends, the transaction may have
         committed. Call `commit_transaction` to find out. Without a consumer, you must do that before the next
         transaction.
+
+        The transaction covers even the records that were returned before the block began. After an abort, drop any that
+        you still hold. A ``seek`` inside the block is undone, but not one before it.
+
+        All tasks of a producer share its one transaction. A rebalance waits for it, for up to ``rebalance_timeout_ms``.
+        If a partition with uncommitted records moves anyway, the transaction is aborted. In the consumer's rebalance
+        callbacks, ``commit()`` without offsets does nothing.
         """
         transactions = self._transactional(consumers)
         transaction = await transactions.begin(_parts_of(consumers))
