@@ -91,7 +91,7 @@ def test_the_settings_file_for_three_machines_is_valid(terminal: Terminal, tmp_p
 def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
     (create,) = snippets("docs/guides/object-store.md")
     (list_topics,) = snippets("docs/guides/from-kafka.md")
-    (reset,) = snippets("docs/guides/consumer-groups.md")
+    (reset,) = snippets("docs/guides/groups.md#consumer-groups")
     address = free_address()
     terminal.environment |= {"WALRUS_INTERNAL_LISTEN": "0", "WALRUS_HTTP_LISTEN": "0", "WALRUS_BOOTSTRAP": address}
     terminal.serve(f"walrusmq serve --listen {address}")

@@ -70,6 +70,10 @@ async def delete(
 
     Name the groups, or choose them with --match and --idle. With both options, a group must meet both. They never
     choose a group that has members.
+
+    A job that assigns partitions to itself, as Flink does, has no members, so only --idle spares it. Both options spare
+    the groups of `get` and `redrive`. --idle also spares named cursors, and groups with an offset in an open
+    transaction. It doesn't work on Apache Kafka.
     """
     from walrusmq.client.admin.admin import Admin
 
