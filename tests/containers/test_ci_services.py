@@ -11,7 +11,7 @@ from support.processes.broker_process import free_port
 
 from benchmarks.containers import until
 
-PAGE = Path(__file__).parents[2] / "docs/guides/existing-tests.md"
+PAGE = Path(__file__).parents[2] / "docs/guides/testing.md#run-existing-tests-without-docker"
 
 
 def services_for(system: str) -> Any:

@@ -434,10 +434,10 @@ def test_an_explanation_shares_its_lines_among_the_delays_and_links_to_each_libr
         *(f"- refused {number}" for number in range(10)),
         ADVICE,
         f"- new-topics: {REMEDIES[Delay.NEW_TOPICS].advice}",
-        "  See docs/guides/strict-remedies.md#wait-for-topics",
-        "  See docs/guides/strict-remedies.md#wait-for-topics-in-go",
+        "  See docs/guides/green-tests.md#wait-for-topics",
+        "  See docs/guides/green-tests.md#wait-for-topics-in-go",
         f"- limits: {REMEDIES[Delay.LIMITS].advice}",
-        "  See docs/guides/strict-remedies.md#keep-to-the-limits",
+        "  See docs/guides/green-tests.md#keep-to-the-limits",
     ]
 
 

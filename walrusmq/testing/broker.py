@@ -29,6 +29,10 @@ class Broker(Controls):
 
     As a node of a `Cluster`, it shows the partitions that it leads and the groups that it coordinates.
 
+    With unittest, use ``self.enterContext(Broker())``, or ``cls.enterClassContext(Broker())`` in Django's
+    ``setUpTestData``. If you rerun a notebook cell, the previous broker on its ``port`` is stopped, unless something
+    still refers to it. The data folder is temporary, so ``data_dir`` is ignored, with a warning.
+
     Args:
         port: The port for clients. 0 picks a free port.
         users: Passwords by user name. Clients must then authenticate, and `client_config` returns the arguments that

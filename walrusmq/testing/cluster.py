@@ -31,6 +31,9 @@ class Cluster(Controls):
 
     It has the methods of a `Broker`, for all nodes together. After a fault, those methods wait for the failover.
 
+    A failover takes a moment after ``kill``, and two or three seconds after ``pause`` or `isolate`. Without a majority
+    of the nodes, the methods raise a RuntimeError. The nodes in ``brokers`` have the same methods.
+
     Args:
         nodes: The number of nodes, from 1 to 9.
         ports: Each node's port for clients. By default, free ports are picked.

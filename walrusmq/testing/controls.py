@@ -244,6 +244,8 @@ class Controls(Waits):
 
         For a share group, this is its backlog: the offsets that aren't accepted or given up.
         Raises LookupError if there is no such group, or if it doesn't read any topic yet.
+
+        A partition without a commit counts from its first record.
         """
         return self._remote.lag(group)
 
@@ -293,6 +295,13 @@ class Controls(Waits):
         It also stops the service with SIGTERM and Ctrl-C, or on Windows only with Ctrl-C. Each kill is logged.
 
         Raises AssertionError if an input is lost, or if the service doesn't start, read, write or commit.
+
+        It works with both group protocols, transactions, share groups and ``assign``. The kills come before the first
+        commit, at commits, during stalled output, at a Produce request, and at random. Ten random kills find a gap of
+        half the service's time at least 99 times in 100.
+
+        The results must be empty at the start, and ``results`` isn't called during a stall. Make ``stall_for`` longer
+        than the service's write timeout too. In a coroutine, call this with ``asyncio.to_thread``.
 
         Args:
             command: Starts the service, which finds the broker in the variables that ``walrusmq run`` sets, such as
@@ -364,6 +373,9 @@ class Controls(Waits):
         Raises AssertionError if the group commits meanwhile, or if output follows its last commit. It also does if the
         service takes more than ``timeout`` seconds to begin reading or to write its output, or doesn't commit
         afterwards. A service can pass, and still lose records: `assert_survives_crashes` finds more.
+
+        The service may run in the test's process. Its producer must keep retrying after ``NOT_ENOUGH_REPLICAS``. The
+        check fails a safe service with an outbox, and can't follow one that uses ``assign``.
         """
         if topics is not None:
             topics = [topics] if isinstance(topics, str) else list(topics)
@@ -422,7 +434,10 @@ class Controls(Waits):
         return self._handle.attributes.certificates
 
     def set_user(self, name: str, password: str) -> None:
-        """Add a user, or change its password."""
+        """Add a user, or change its password.
+
+        `reset` doesn't undo that.
+        """
         self._remote.set_user(name, password)
 
     def delete_user(self, name: str) -> None:
@@ -488,6 +503,13 @@ class Controls(Waits):
 
         ``topic``, ``partition``, ``group`` and ``client_id`` aim the fault: it hits only requests that match all of
         them. A request's other topics and partitions are served. Raises ValueError if such requests name no such thing.
+
+        ``OffsetFetch``, ``AddPartitionsToTxn``, ``ShareFetch`` and ``ShareAcknowledge`` fail as a whole. `delay` and
+        `drop_connection` always affect the whole response. ``Produce`` and ``Fetch`` name no group, so use
+        ``client_id``.
+
+        With ``group.protocol=consumer``, faults for ``JoinGroup``, ``SyncGroup``, ``Heartbeat`` and ``LeaveGroup`` hit
+        the ``ConsumerGroupHeartbeat`` that does the same job.
 
         >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", topic="invoices")
         """
@@ -570,7 +592,10 @@ class Controls(Waits):
         return self._remote.delivery_counts(group, topic, partition)
 
     def time_out_transaction(self, transactional_id: str) -> None:
-        """Abort an open transaction now, as if its timeout had passed. Raises LookupError if there is none."""
+        """Abort an open transaction now, as if its timeout had passed. Raises LookupError if there is none.
+
+        A transaction opens with its first record, so flush first.
+        """
         self._remote.time_out_transaction(transactional_id)
 
     def fence_producer(self, transactional_id: str) -> None:

@@ -14,7 +14,7 @@ from walrusmq.testing.strict.delays import REMEDIES, Delay
 
 pytestmark = pytest.mark.slow
 
-PAGE = "docs/guides/strict-remedies.md"
+PAGE = "docs/guides/green-tests.md#mend-a-test-that-fails-in-strict-mode"
 LIBRARIES = (
     "confluent-kafka-python",
     "kafka-python",

@@ -6,28 +6,28 @@ from typing import NamedTuple
 
 ANY_LIBRARY = ""
 TOPIC_EXAMPLES = {
-    "confluent-kafka": "docs/guides/strict-remedies.md#wait-for-topics-with-confluent-kafka",
-    "kafka-python": "docs/guides/strict-remedies.md#wait-for-topics-with-kafka-python",
-    "aiokafka": "docs/guides/strict-remedies.md#wait-for-topics-with-aiokafka",
-    "walrusmq": "docs/guides/strict-remedies.md#wait-for-topics-with-walrusmq",
-    "apache-kafka-java": "docs/guides/strict-remedies.md#wait-for-topics-in-java",
-    "kgo": "docs/guides/strict-remedies.md#wait-for-topics-in-go",
-    "kafkajs": "docs/guides/strict-remedies.md#wait-for-topics-in-javascript",
-    ANY_LIBRARY: "docs/guides/strict-remedies.md#wait-for-topics",
+    "confluent-kafka": "docs/guides/green-tests.md#wait-for-topics-with-confluent-kafka",
+    "kafka-python": "docs/guides/green-tests.md#wait-for-topics-with-kafka-python",
+    "aiokafka": "docs/guides/green-tests.md#wait-for-topics-with-aiokafka",
+    "walrusmq": "docs/guides/green-tests.md#wait-for-topics-with-walrusmq",
+    "apache-kafka-java": "docs/guides/green-tests.md#wait-for-topics-in-java",
+    "kgo": "docs/guides/green-tests.md#wait-for-topics-in-go",
+    "kafkajs": "docs/guides/green-tests.md#wait-for-topics-in-javascript",
+    ANY_LIBRARY: "docs/guides/green-tests.md#wait-for-topics",
 }
 RECORD_EXAMPLES = {
-    "confluent-kafka": "docs/guides/strict-remedies.md#wait-for-records-with-confluent-kafka",
-    "kafka-python": "docs/guides/strict-remedies.md#wait-for-records-with-kafka-python",
-    "aiokafka": "docs/guides/strict-remedies.md#wait-for-records-with-aiokafka",
-    "walrusmq": "docs/guides/strict-remedies.md#wait-for-records-with-walrusmq",
-    ANY_LIBRARY: "docs/guides/strict-remedies.md#wait-for-records",
+    "confluent-kafka": "docs/guides/green-tests.md#wait-for-records-with-confluent-kafka",
+    "kafka-python": "docs/guides/green-tests.md#wait-for-records-with-kafka-python",
+    "aiokafka": "docs/guides/green-tests.md#wait-for-records-with-aiokafka",
+    "walrusmq": "docs/guides/green-tests.md#wait-for-records-with-walrusmq",
+    ANY_LIBRARY: "docs/guides/green-tests.md#wait-for-records",
 }
 ACKS_EXAMPLES = {
-    "confluent-kafka": "docs/guides/strict-remedies.md#wait-for-all-replicas-with-confluent-kafka",
-    "kafka-python": "docs/guides/strict-remedies.md#wait-for-all-replicas-with-kafka-python",
-    "aiokafka": "docs/guides/strict-remedies.md#wait-for-all-replicas-with-aiokafka",
-    "walrusmq": "docs/guides/strict-remedies.md#wait-for-all-replicas-with-walrusmq",
-    ANY_LIBRARY: "docs/guides/strict-remedies.md#wait-for-all-replicas",
+    "confluent-kafka": "docs/guides/green-tests.md#wait-for-all-replicas-with-confluent-kafka",
+    "kafka-python": "docs/guides/green-tests.md#wait-for-all-replicas-with-kafka-python",
+    "aiokafka": "docs/guides/green-tests.md#wait-for-all-replicas-with-aiokafka",
+    "walrusmq": "docs/guides/green-tests.md#wait-for-all-replicas-with-walrusmq",
+    ANY_LIBRARY: "docs/guides/green-tests.md#wait-for-all-replicas",
 }
 RARE_ON_ONE_NODE = "Late listings are rare on one Kafka node: expect them on a Kafka of several nodes."
 
@@ -75,7 +75,7 @@ REMEDIES = {
     ),
     Delay.HEARTBEATS: Remedy(
         "allow 5 s for each change of the group, and 45 s to replace a member that wasn't closed.",
-        {ANY_LIBRARY: "docs/guides/strict-remedies.md#wait-for-heartbeats"},
+        {ANY_LIBRARY: "docs/guides/green-tests.md#wait-for-heartbeats"},
     ),
     Delay.TRANSACTIONS: Remedy(
         "after a commit, poll until its records or offsets show, and don't rely on the first look.", RECORD_EXAMPLES
@@ -87,20 +87,20 @@ REMEDIES = {
     ),
     Delay.SEGMENTS: Remedy(
         "send another record after segment.ms, and don't expect compaction or retention to reach that one.",
-        {ANY_LIBRARY: "docs/guides/strict-remedies.md#close-the-newest-segment"},
+        {ANY_LIBRARY: "docs/guides/green-tests.md#close-the-newest-segment"},
     ),
     Delay.EXPIRY: Remedy(
         "give the topic a retention.ms that covers its oldest timestamps, and commit at least once a week.",
-        {ANY_LIBRARY: "docs/guides/strict-remedies.md#outlast-expiry"},
+        {ANY_LIBRARY: "docs/guides/green-tests.md#outlast-expiry"},
     ),
     Delay.SHARE_GROUPS: Remedy(
         "give the group share.auto.offset.reset=earliest, share.isolation.level=read_committed and a dead-letter "
         "topic. With Kafka's defaults, it skips waiting jobs, runs aborted ones, and drops those that keep failing.",
-        {ANY_LIBRARY: "docs/guides/strict-remedies.md#configure-a-share-group"},
+        {ANY_LIBRARY: "docs/guides/green-tests.md#configure-a-share-group"},
     ),
     Delay.LIMITS: Remedy(
         "ask only for what Kafka accepts, as the refusal says.",
-        {ANY_LIBRARY: "docs/guides/strict-remedies.md#keep-to-the-limits"},
+        {ANY_LIBRARY: "docs/guides/green-tests.md#keep-to-the-limits"},
     ),
 }
 

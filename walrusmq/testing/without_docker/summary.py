@@ -11,7 +11,7 @@ from walrusmq.testing.without_docker import COUNTS
 KEY = "walrus_containers"
 WHY_NONE = (
     "If they are your Kafka tests, they may check for Docker in a way that this option can't satisfy, or need a "
-    "variable or a package. `pytest -rs` shows their reasons. See docs/guides/existing-tests.md#checks-for-docker"
+    "variable or a package. `pytest -rs` shows their reasons. See docs/guides/testing.md#checks-for-docker"
 )
 
 
