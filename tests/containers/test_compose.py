@@ -212,8 +212,8 @@ def as_variables(toml: str) -> dict[str, str]:
 def test_the_securing_recipe_refuses_no_client_of_the_nodes_the_gateway_or_the_registry(
     compose: Callable[..., str], engine: docker.DockerClient, tmp_path: Path
 ) -> None:
-    *_, prepare, grant = snippets("docs/guides/logins.md")
-    both_ways, closed, _ = map(as_variables, snippets("docs/guides/logins.md", "toml"))
+    *_, prepare, grant = snippets("docs/guides/security.md#authentication")
+    both_ways, closed, _ = map(as_variables, snippets("docs/guides/security.md#authentication", "toml"))
     content = yaml.safe_load((tmp_path / "0.yaml").read_text())
     services = content["services"]
     variables = {name: services[name]["environment"] for name in NODES}

@@ -1,4 +1,4 @@
-"""The recipe in ``docs/guides/logins.md`` secures a running cluster. Only the ports and the folder differ."""
+"""The recipe in ``docs/guides/security.md#authentication`` secures a running cluster. Only the ports and the folder differ."""
 
 import re
 import shutil
@@ -44,8 +44,8 @@ class Member(BrokerProcess):
 
 
 def test_a_cluster_is_secured_and_changes_its_secret_and_certificates_while_its_clients_run(tmp_path: Path) -> None:
-    *_, prepare, grant = snippets("docs/guides/logins.md")
-    both_ways, closed, _ = snippets("docs/guides/logins.md", "toml")
+    *_, prepare, grant = snippets("docs/guides/security.md#authentication")
+    both_ways, closed, _ = snippets("docs/guides/security.md#authentication", "toml")
     for user in "admin", "shop":
         (tmp_path / f"{user}.password").write_text(PASSWORD)
     nodes = [Member(tmp_path / name) for name in ("one", "two", "three")]

@@ -180,7 +180,7 @@ def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
 
 
 def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:
-    (make, serve), (doctor,), (add,) = map(commands, snippets("docs/guides/tls.md"))
+    (make, serve), (doctor,), (add,) = map(commands, snippets("docs/guides/security.md#listeners-and-tls"))
     terminal.run(make)
     terminal.serve("env WALRUS_LISTEN= " + serve.replace(":9092", ":0"))
     assert "speaks TLSv1.3" in terminal.run(doctor)
@@ -188,8 +188,8 @@ def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:
 
 
 def test_a_node_gets_logins_and_rules(terminal: Terminal) -> None:
-    (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/guides/logins.md"))
-    (authorize,), rules, (for_prometheus,) = map(commands, snippets("docs/guides/acls.md"))
+    (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/guides/security.md#authentication"))
+    (authorize,), rules, (for_prometheus,) = map(commands, snippets("docs/guides/security.md#acls-and-quotas"))
     terminal.run("\n".join(prepare))
     terminal.serve(f"env WALRUS_LISTEN= {serve.replace(':9092', ':0')} {authorize.partition('...')[2]}")
     output = terminal.run("\n".join([export, add_user, *rules, for_prometheus]))
