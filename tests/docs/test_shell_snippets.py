@@ -67,7 +67,7 @@ def test_a_node_moves_to_a_larger_disk(terminal: Terminal) -> None:
 
 
 def test_a_gateway_serves_clients(terminal: Terminal) -> None:
-    (serve,) = snippets("docs/guides/gateway.md")
+    (serve,) = snippets("docs/guides/clusters.md#the-gateway")
     address = free_address()
     terminal.serve(serve.replace("0.0.0.0:9095", address))
     assert terminal.run(f"walrusmq produce logs hello --bootstrap {address}") == "sent 1 record to logs\n"
