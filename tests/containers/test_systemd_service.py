@@ -21,7 +21,7 @@ from support.waiting import eventually
 
 SOURCES = Path(__file__).parents[2]
 PAGE = "docs/guides/containers.md"
-SECURE_PAGE = "docs/guides/three-machines.md"
+SECURE_PAGE = "docs/guides/production.md#three-machines-step-by-step"
 *_, INSTALL, MOUNT, NAME_FOLDER, BACK_UP, RESTORE, UPGRADE, SET_RACK, ADD_NODE = snippets(PAGE)
 BIND_DISK = MOUNT.replace("LABEL=records", DISK).replace("ext4 defaults 0 2", "none bind 0 0")
 #: The last release whose unit had a dynamic user, and kept the data in /var/lib/private.

@@ -1,4 +1,4 @@
-"""``docs/guides/three-machines.md`` works with a real nginx and Prometheus.
+"""``docs/guides/production.md#three-machines-step-by-step`` works with a real nginx and Prometheus.
 
 Only addresses, folders and the scrape interval differ from the page, and systemd isn't used.
 ``tests/containers/test_systemd_service.py`` runs the page's steps for systemd.
@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.skipif(NGINX is None or shutil.which("prometheus") is None, reason="needs nginx and Prometheus"),
 ]
 
-PAGE = "docs/guides/three-machines.md"
+PAGE = "docs/guides/production.md#three-machines-step-by-step"
 _, MAKE_SECRETS, _, ADD_USERS, CHECK_SCHEMA = snippets(PAGE)
 NUMBERS = (1, 2, 3)
 
