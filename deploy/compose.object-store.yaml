@@ -1,4 +1,4 @@
-# Adds an S3 server to the three nodes, and moves their older segments there. docs/guides/object-store.md says more.
+# Adds an S3 server to the three nodes, and moves their older segments there. docs/guides/storage.md#tiered-storage says more.
 #   docker compose -f deploy/compose.yaml -f deploy/compose.object-store.yaml up --build
 version: "3.7" # only docker-compose 1 needs this
 

@@ -89,7 +89,7 @@ def test_the_settings_file_for_three_machines_is_valid(terminal: Terminal, tmp_p
 
 
 def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
-    (create,) = snippets("docs/guides/object-store.md")
+    (create,) = snippets("docs/guides/storage.md#tiered-storage")
     (list_topics,) = snippets("docs/guides/from-kafka.md")
     (reset,) = snippets("docs/guides/groups.md#consumer-groups")
     address = free_address()
@@ -106,7 +106,7 @@ def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
     *_, back_up, restore, empty_stamps = (
-        snippet.replace("/backups/", "") for snippet in snippets("docs/guides/backup.md")
+        snippet.replace("/backups/", "") for snippet in snippets("docs/guides/storage.md#backup-and-disaster-recovery")
     )
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
@@ -126,7 +126,7 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
 
 def test_a_store_is_backed_up_proved_and_restored(terminal: Terminal, tmp_path: Path) -> None:
     serve, back_up, prove, restore, *_ = (
-        snippet.replace("s3://", f"{tmp_path.as_uri()}/") for snippet in snippets("docs/guides/backup.md")
+        snippet.replace("s3://", f"{tmp_path.as_uri()}/") for snippet in snippets("docs/guides/storage.md#backup-and-disaster-recovery")
     )
     terminal.serve(serve)
     terminal.run("walrusmq produce orders tea milk; walrusmq consume orders --group billing --max 1")

@@ -1,4 +1,4 @@
-"""Copying a data folder while its node is running, as docs/guides/backup.md describes."""
+"""Copying a data folder while its node is running, as docs/guides/storage.md#backup-and-disaster-recovery describes."""
 
 import re
 import subprocess
