@@ -72,6 +72,9 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: Servers) -> int
     All readers share a cursor on the broker, so each entry is printed once. An entry that can't be printed stays in
     the queue. The exit code is 1 if no entry is left. The cursor is a consumer group, so `walrusmq groups reset` moves
     it.
+
+    The cursor doesn't expire, except on Kafka, or with offsets.retention.minutes after you have reset your own
+    --cursor.
     """
     from walrusmq.client import Admin
 

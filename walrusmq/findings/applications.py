@@ -1,4 +1,16 @@
-"""Findings about producers, groups and transactions. They warn only of what the requests prove."""
+"""Findings about producers, groups and transactions. They warn only of what the requests prove.
+
+- A client *makes a producer for each record* if, within a minute, 10 connections of one program each wrote a single
+  record and closed, or 100 stayed open.
+- A group *rebalances all the time* if, five times in a row, a member joined and was gone again: within 45 seconds, or
+  within 15 minutes if it timed out. A rolling restart counts once.
+- A group is *behind* if its oldest unread record is 30 seconds old by its timestamp, unless the group moves and all its
+  unread records have only just arrived. Without members, that is a warning only after 26 hours.
+- A group *has committed nothing* once it has subscribed to a topic with records for a minute.
+
+A job that assigns partitions to itself, as Flink does, has no members. It isn't said to have stopped until 15 minutes
+after its last commit. A reset with Kafka's own tools looks like such a commit.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,17 @@
-"""Says where a lag is heading, for the page, ``doctor`` and ``groups describe``."""
+"""Says where a lag is heading, for the page, ``doctor`` and ``groups describe``.
+
+A group's commits in the last 20 to 40 seconds are compared with the records that arrived. Leaders note their
+partitions' end offsets every five seconds, so timestamps play no part. There is no verdict:
+
+- while a partition with records has no committed offset, or its leader doesn't answer;
+- unless all spans from the last 15 to the last 90 seconds give the same verdict. They don't after a change of pace, or
+  if a job writes once a minute. If bursts come every 45 seconds or more often, the spans that fit between two of them
+  are left out;
+- in the first 30 seconds of a topic or a leader's run, and up to 90 seconds unless records arrive evenly;
+- against Apache Kafka.
+
+A burst that is more than 90 seconds old is forgotten, so a group can be catching up between the runs of an hourly job.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

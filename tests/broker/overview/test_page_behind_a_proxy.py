@@ -18,8 +18,8 @@ STRIPPING = "location /tools/mq/ { proxy_pass http://127.0.0.1:9094/; proxy_set_
 
 
 def test_the_page_works_under_a_proxys_name_and_path(tmp_path: Path) -> None:
-    (setting,) = snippets("docs/guides/overview.md", "toml")
-    (location,) = snippets("docs/guides/overview.md", "nginx")
+    (setting,) = snippets("docs/guides/monitoring.md#the-overview-page", "toml")
+    (location,) = snippets("docs/guides/monitoring.md#the-overview-page", "nginx")
     (tmp_path / "walrus.toml").write_text(setting)
     bootstrap, proxy = free_address(), free_address()
     logins = {"listeners": f"SASL_PLAINTEXT://{bootstrap}", "first.user": "admin", "first.password": PASSWORD}

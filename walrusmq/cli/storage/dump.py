@@ -44,6 +44,9 @@ def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bo
     For a file, this prints batches, index and checks. For a folder, it checks all segments in it. For a data folder or
     its backup, it also finds the records that are missing. It only reads, so the node may be running. It exits with 1
     if it finds corruption, or a loss.
+
+    It can't verify leader epochs, or the last batch's offset. While the node runs, a batch that is being written can
+    look like bad bytes at the end of a file.
     """
     is_intact = True
     is_brief = all(path.is_dir() for path in paths) and not with_records
