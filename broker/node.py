@@ -192,7 +192,8 @@ class Node:
     async def start(self) -> None:
         """Open the data folder, recover what is in it, register, and serve.
 
-        Raises OSError if an address can't be listened on, SettingError for bad TLS files, DataFolderError if the folder can't be used, and RuntimeError if the node has been started before.
+        Raises OSError if an address can't be listened on, SettingError for bad TLS files, DataFolderError if the
+        folder can't be used, and RuntimeError if the node has been started before.
         """
         if self._was_started:
             raise RuntimeError("a node starts only once: create a new Node with the same settings")

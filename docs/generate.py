@@ -172,10 +172,9 @@ def commands() -> str:
     """Each command with its flags. The flags that many commands share are listed once."""
     root = click.Context(cli.commands, info_name=cli.PROGRAM)
     every = {context.command_path: context for context in subcommands(root)}
-    shared = {
-        "connection flags": [row for row in flags(every["walrusmq topics list"]) if row in flags(every["walrusmq put"])],
-        "registry flags": [row for row in flags(every["walrusmq schemas list"]) if row[0].startswith("`--registry-")],
-    }
+    connection = [row for row in flags(every["walrusmq topics list"]) if row in flags(every["walrusmq put"])]
+    registry = [row for row in flags(every["walrusmq schemas list"]) if row[0].startswith("`--registry-")]
+    shared = {"connection flags": connection, "registry flags": registry}
 
     summary = ((f"[`{name}`](#walrusmq-{name})", entry.meaning) for name, entry in cli.COMMANDS.items())
     parts = [table(("command", "purpose"), summary)]
@@ -220,7 +219,7 @@ def command_parts(context: click.Context, shared: dict[str, list[tuple[str, str]
 
 
 def flags(context: click.Context) -> list[tuple[str, str]]:
-    """The table rows for a command's visible flags, except for the flags of settings and those that the page explains."""
+    """The table rows for a command's visible flags, except for settings, and the flags that the page explains once."""
     options = (each for each in context.command.params if isinstance(each, click.Option))
     records = (each.get_help_record(context) for each in options if not isinstance(each, SettingOption))
     rows = [(f"`{names}`", help_as_markdown(text)) for names, text in filter(None, records)]

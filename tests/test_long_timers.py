@@ -1,4 +1,4 @@
-"""Each timer of five minutes or more is listed in the internals. Those that no other test outlasts run out here."""
+"""Each timer of five minutes or more is listed in ``timers.md``. Those that no other test outlasts run out here."""
 
 import asyncio
 import re
@@ -44,8 +44,8 @@ def long_constants():
                     yield f"{path.stem}.{name}"
 
 
-def test_the_internals_list_each_long_timer_and_no_other():
-    page = (ROOT / "docs" / "internals" / "timers.md").read_text("utf-8")
+def test_the_table_lists_each_long_timer_and_no_other():
+    page = (ROOT / "tests" / "timers.md").read_text("utf-8")
     assert set(re.findall(r"`(\w+\.[A-Z_]+)`", page)) == set(long_constants())
 
 

@@ -49,7 +49,7 @@ def report_open_ports(found: list[PortSecurity]) -> None:
         described.address for described in for_clients if described.advice and described.exposure >= Exposure.MACHINE
     ]:
         logger.warning(
-            "anybody who reaches %s gets in without a login: see docs/guides/security.md#authentication", " or ".join(open_ones)
+            "anybody who reaches %s gets in without a login: see docs/guides/security.md", " or ".join(open_ones)
         )
 
     for described in found:
@@ -69,7 +69,7 @@ def _for_clients(settings: Settings) -> Iterator[PortSecurity]:
         if port.is_open:
             described = _open(port.name, port.address, _anonymous_permissions(settings))
             if described.exposure == Exposure.NETWORK or not all(other.is_open for other in protection.ports):
-                described.advice = "close it, or give it logins or client certificates: see docs/guides/security.md#authentication"
+                described.advice = "close it, or give it logins or client certificates: see docs/guides/security.md"
             yield described
         else:
             who = _who(login=port.needs_login, certificate=port.needs_certificate)
@@ -116,7 +116,10 @@ def _for_nodes(settings: Settings, *, needs_secret: bool, has_tls: bool) -> Port
     if needs_secret or has_tls:
         secret = "cluster.secret" if settings.cluster_secret else "the file cluster.secret in the data folder"
         who = _describe_credentials({secret: needs_secret, "a certificate": has_tls and is_stated})
-        advice = "set security.inter.broker.protocol=SSL, in the two rolling restarts that docs/guides/security.md#listeners-and-tls describes"
+        advice = (
+            "set security.inter.broker.protocol=SSL, in the two rolling restarts that "
+            "docs/guides/security.md#the-other-ports describes"
+        )
         if settings.has_node_tls and not is_stated:
             advice = "upgrade all nodes, set them up alike, and unset feature.level.max and allow.plaintext.nodes"
         described = _closed(INTERNAL, address, who, advice, has_tls=has_tls)

@@ -39,7 +39,8 @@ def outvoted_problem(path: str) -> str:
     return (
         f"the cluster has gone back to an older state, and lacks records that this node has kept in {path}. "
         f"{dump} lists them, and `walrusmq dump FILE --export | walrusmq produce TOPIC --json` sends "
-        "them again. Groups may skip records until they are reset: see docs/guides/storage.md#backup-and-disaster-recovery. Then delete that folder"
+        "them again. Groups may skip records until they are reset: see "
+        "docs/reference/tiered-storage.md#recover-records-after-a-disk-rollback. Then delete that folder"
     )
 
 

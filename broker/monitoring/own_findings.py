@@ -81,7 +81,8 @@ def sample_secret(node: Subject) -> Iterator[Finding]:
     if has_sample_secret(node.services.settings):
         yield warning(
             "cluster.secret is the sample from the manual or the Compose file, so anybody knows it",
-            "make one with `openssl rand -hex 32`, and change over as docs/guides/security.md#authentication describes",
+            "make one with `openssl rand -hex 32`, and change over as "
+            "docs/guides/security.md#change-the-cluster-secret describes",
         )
 
 

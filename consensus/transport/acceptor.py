@@ -29,7 +29,8 @@ REFUSAL_LINES_PER_S = 1
 #: Aborted connections are gone after one or two iterations of the event loop. We wait this many.
 ABORT_ITERATIONS = 10
 PLAINTEXT = Plaintext(
-    "it doesn't speak TLS: set the same security.inter.broker.protocol on all nodes, as in docs/guides/security.md#listeners-and-tls"
+    "it doesn't speak TLS: set the same security.inter.broker.protocol on all nodes, as in "
+    "docs/guides/security.md#the-other-ports"
 )
 
 

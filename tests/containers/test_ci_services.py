@@ -1,21 +1,21 @@
 """The manual's service containers for GitHub Actions and GitLab, started as their runners start them."""
 
 import re
-from pathlib import Path
 from typing import Any
 
 import docker
 import yaml
 from support.clients.confluent import consume_values, produce_values
 from support.processes.broker_process import free_port
+from support.processes.pages import text_of
 
 from benchmarks.containers import until
 
-PAGE = Path(__file__).parents[2] / "docs/guides/testing.md#run-existing-tests-without-docker"
+PAGE = "docs/guides/testing.md#run-existing-tests-without-docker"
 
 
 def services_for(system: str) -> Any:
-    found = re.search(rf"(?s)In {system}, .*?```yaml\n(.*?)```", PAGE.read_text())
+    found = re.search(rf"(?s)In {system}, .*?```yaml\n(.*?)```", text_of(PAGE))
     assert found
     return yaml.safe_load(found[1])["services"]
 

@@ -1,4 +1,4 @@
-"""The recipe in ``docs/guides/security.md#authentication`` secures a running cluster. Only the ports and the folder differ."""
+"""The recipe in ``docs/guides/security.md`` secures a running cluster. Only the ports and the folder differ."""
 
 import re
 import shutil

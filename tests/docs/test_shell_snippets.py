@@ -13,7 +13,7 @@ from support.processes.pages import ROOT, Terminal, commands, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-FOUND, SET, ROLL_OVER, DRAIN, MOVE, RECOVER = map(commands, snippets("docs/guides/clusters.md"))
+FOUND, SET, ROLL_OVER, DRAIN, MOVE, RECOVER, GATEWAY = map(commands, snippets("docs/guides/clusters.md"))
 
 
 @pytest.fixture
@@ -67,7 +67,7 @@ def test_a_node_moves_to_a_larger_disk(terminal: Terminal) -> None:
 
 
 def test_a_gateway_serves_clients(terminal: Terminal) -> None:
-    (serve,) = snippets("docs/guides/clusters.md#the-gateway")
+    (serve,) = GATEWAY
     address = free_address()
     terminal.serve(serve.replace("0.0.0.0:9095", address))
     assert terminal.run(f"walrusmq produce logs hello --bootstrap {address}") == "sent 1 record to logs\n"
@@ -105,9 +105,8 @@ def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
-    *_, back_up, restore, empty_stamps = (
-        snippet.replace("/backups/", "") for snippet in snippets("docs/guides/storage.md#backup-and-disaster-recovery")
-    )
+    steps = snippets("docs/guides/storage.md#back-up-a-data-folder")
+    back_up, restore, empty_stamps = (step.replace("/backups/", "") for step in steps)
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
     terminal.close()  # tests/interop/test_backup.py copies a running node, where cp may miss a temporary file
@@ -125,9 +124,8 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
 
 
 def test_a_store_is_backed_up_proved_and_restored(terminal: Terminal, tmp_path: Path) -> None:
-    serve, back_up, prove, restore, *_ = (
-        snippet.replace("s3://", f"{tmp_path.as_uri()}/") for snippet in snippets("docs/guides/storage.md#backup-and-disaster-recovery")
-    )
+    steps = snippets("docs/guides/storage.md#backup-and-disaster-recovery")
+    serve, back_up, prove, restore = (step.replace("s3://", f"{tmp_path.as_uri()}/") for step in steps)
     terminal.serve(serve)
     terminal.run("walrusmq produce orders tea milk; walrusmq consume orders --group billing --max 1")
     terminal.close()  # which takes a snapshot

@@ -9,7 +9,7 @@ import pytest
 from support.external.apache_kafka import running_kafka
 from support.processes.pages import Terminal, snippets
 
-PAGE = Path(__file__).parents[2] / "docs/guides/testing.md"
+PAGE = "docs/guides/testing.md"
 LIMIT_S = 100.0
 PYTEST = ("-m", "pytest", "-q", "-p", "no:cacheprovider")
 
@@ -18,7 +18,7 @@ PYTEST = ("-m", "pytest", "-q", "-p", "no:cacheprovider")
 def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with the snippets, each in the file that its first line names."""
     folder = tmp_path_factory.mktemp("snippets")
-    for snippet in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL):
+    for snippet in snippets(PAGE, "python"):
         (name,) = re.findall(r"\A# (\w+\.py)\n", snippet)
         assert not (folder / name).exists(), f"two snippets are called {name}"
         if name != "test_container.py":  # tests/containers/ runs it, with Docker

@@ -14,7 +14,7 @@ from walrusmq.testing.strict.notes import NOTES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-PAGE = "docs/guides/green-tests.md#mend-a-test-that-fails-in-strict-mode"
+PAGE = "docs/guides/green-tests.md"
 
 
 def runner_in(folder, language, built):

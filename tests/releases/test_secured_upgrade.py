@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.timeout(900)]
 RELEASE = "db07ba95"
 LEVEL = 10
 PAGE = "docs/guides/three-machines.md"
+"""A page of that release's own manual."""
 NUMBERS = (1, 2, 3)
 SERVERS = ",".join(f"192.0.2.{number}:9092" for number in NUMBERS)
 

@@ -271,7 +271,7 @@
 >>> redpanda("--kafka-addr :65536")
 | refused: --kafka-addr (redpanda start) must be HOST:PORT or NAME://HOST:PORT, or several separated by commas
 >>> redpanda("--kafka-addr a://:1|sasl")
-| refused: --kafka-addr (redpanda start) asks for authentication, TLS or ACLs, which aren't read from Redpanda's settings: remove it, and set them up with WALRUS_* variables. See docs/guides/security.md#authentication
+| refused: --kafka-addr (redpanda start) asks for authentication, TLS or ACLs, which aren't read from Redpanda's settings: remove it, and set them up with WALRUS_* variables. See docs/guides/security.md
 >>> redpanda("--set redpanda.kafka_api[0].port=1")
 | refused: --set redpanda.kafka_api[0].port (redpanda start) isn't read: give its addresses to `redpanda start` with --kafka-addr
 >>> redpanda("", "RP_BOOTSTRAP_USER=ann:secret")

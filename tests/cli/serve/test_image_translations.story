@@ -314,7 +314,7 @@
 | broker.rack=a; group.initial.rebalance.delay.ms=0; schema.registry.listen=0.0.0.0:8081
 | Redpanda's settings taken: --set redpanda.rack, its defaults; no effect here: --set developer_mode, --set retention_bytes; unknown, and ignored: --set enable_sasl, --set node_id, --set odd
 >>> redpanda('--set redpanda={"enable_authorization": true}')
-| refused: --set redpanda (redpanda start) asks for authentication, TLS or ACLs, which aren't read from Redpanda's settings: remove it, and set them up with WALRUS_* variables. See docs/guides/security.md#authentication
+| refused: --set redpanda (redpanda start) asks for authentication, TLS or ACLs, which aren't read from Redpanda's settings: remove it, and set them up with WALRUS_* variables. See docs/guides/security.md
 >>> file("conf/node.yaml", "rack: b\nnode_id: 2,\nretention_bytes: null\nkafka_api:\n"); file("conf/.bootstrap.yaml", "log_segment_ms: 5\n")
 >>> redpanda(f"--config {folder}/conf/node.yaml --set rack=a --kafka-addr :1")
 | broker.rack=a; group.initial.rebalance.delay.ms=0; listener.security.protocol.map=PLAINTEXT:PLAINTEXT; listeners=PLAINTEXT://0.0.0.0:1; log.roll.ms=5; node.id=2; schema.registry.listen=0.0.0.0:8081

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 from support.processes.broker_process import free_port
-from support.processes.pages import ROOT, snippets
+from support.processes.pages import anchor_of, snippets, text_of
 from support.processes.pytest_runs import LIMIT_S
 from support.processes.pytest_runs import pytest_report as report
 
@@ -14,7 +14,8 @@ from walrusmq.testing.strict.delays import REMEDIES, Delay
 
 pytestmark = pytest.mark.slow
 
-PAGE = "docs/guides/green-tests.md#mend-a-test-that-fails-in-strict-mode"
+PAGE = "docs/guides/green-tests.md"
+EXAMPLES = f"{PAGE}#mend-a-test-that-fails-in-strict-mode"
 LIBRARIES = (
     "confluent-kafka-python",
     "kafka-python",
@@ -100,8 +101,8 @@ def test_the_report_says_when_walrus_settings_had_no_effect(tmp_path):
 
 
 def test_the_guides_example_fails_with_the_switch_as_the_guide_shows(tmp_path):
-    (test,) = snippets("docs/guides/green-tests.md", "python")
-    (shown,) = snippets("docs/guides/green-tests.md", "console")
+    test, *_ = snippets(PAGE, "python")
+    (shown,) = snippets(PAGE, "console")
     said = report(tmp_path, test, "--walrus-strict")
     assert "1 failed" in said
     assert "".join(shown.splitlines(keepends=True)[3:]) in said
@@ -195,7 +196,7 @@ def test_a_container_that_an_exempt_test_has_started_is_strict_for_the_next(tmp_
 
 
 def test_the_line_that_the_report_ends_with_turns_a_red_suite_green(tmp_path):
-    (test,) = snippets("docs/guides/green-tests.md", "python")
+    test, *_ = snippets(PAGE, "python")
     tests = f"{TESTS}\n{test.replace('poll(2)', 'poll(2 if not orders else 0)')}"
     said = report(tmp_path, tests, "--walrus-strict", "-k", "swapped or job", ini="walrus_strict_except = segments")
     (line,) = re.findall(r"^walrus_strict_except = .*", said, re.MULTILINE)
@@ -207,13 +208,13 @@ def test_the_line_that_the_report_ends_with_turns_a_red_suite_green(tmp_path):
 
 
 def test_each_delay_has_a_remedy_whose_links_lead_to_a_section():
-    headings = re.findall(r"^##+ (.*)", (ROOT / PAGE).read_text(), re.MULTILINE)
+    headings = re.findall(r"^###+ (.*)", text_of(EXAMPLES), re.MULTILINE)
     links = {REMEDIES[delay].link(library) for delay in Delay for library in LIBRARIES}
-    assert links == {f"{PAGE}#{heading.lower().replace(' ', '-')}" for heading in headings}
+    assert links == {f"{PAGE}#{anchor_of(heading)}" for heading in headings}
 
 
 def test_the_examples_of_the_remedies_pass_with_the_switch(tmp_path):
-    examples = snippets(PAGE, "python")
+    examples = snippets(EXAMPLES, "python")
     for example in examples:
         (tmp_path / example.split()[1]).write_text(example)
 

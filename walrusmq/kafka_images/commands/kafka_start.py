@@ -44,7 +44,7 @@ _IGNORED_SECURITY = {
     ),
     (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.{0,200}(?:sasl|_tls|authorization|authentication)"),): (
         "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, "
-        "`walrusmq users add NAME` and the rules of `walrusmq acls add --help`. See docs/guides/security.md#authentication"
+        "`walrusmq users add NAME` and the rules of `walrusmq acls add --help`. See docs/guides/security.md"
     ),
     (
         re.compile(r"\bsed\b"),

@@ -68,7 +68,7 @@ NEEDED_FLAGS = {
 }
 PROTECTS = (
     "asks for authentication, TLS or ACLs, which aren't read from Redpanda's settings: remove it, and set them up "
-    "with WALRUS_* variables. See docs/guides/security.md#authentication"
+    "with WALRUS_* variables. See docs/guides/security.md"
 )
 
 _FLAG = re.compile(r"(?<!\S)(--?[a-zA-Z][\w-]*+)=?")
