@@ -7,12 +7,12 @@ event loop in a thread of its own. Ctrl-C interrupts every call.
 - ``enqueue`` returns a ``concurrent.futures.Future``, and there is no ``send_nowait``. The callbacks of a partition run
   in order.
 - With deserializers, name the types: ``blocking.Consumer[bytes, float]``.
-- They work under gevent, while a test freezes the clock, and in any number of threads.
+- The clients work under gevent, while a test freezes the clock, and in any number of threads.
 - Delivery callbacks run in the client's own thread, so they can't call that client. Nor can deserializers, which may
   run there.
 - Serializers run in the thread that calls ``send`` or ``enqueue``. A client never runs two serializers or deserializers
   at once.
-- ``enqueue``, loops and ``process`` pass many records to or from that thread at once, so they are about as fast as with
+- ``enqueue``, loops and ``process`` pass many records between the threads at once, so they are about as fast as with
   asyncio. ``send`` and ``commit`` wait for the broker each time.
 """
 

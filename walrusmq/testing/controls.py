@@ -242,10 +242,9 @@ class Controls(Waits):
     def lag(self, group: str) -> int:
         """How many records of its topics a consumer group hasn't committed. Markers and aborted records don't count.
 
+        A partition without a commit counts from its first record.
         For a share group, this is its backlog: the offsets that aren't accepted or given up.
         Raises LookupError if there is no such group, or if it doesn't read any topic yet.
-
-        A partition without a commit counts from its first record.
         """
         return self._remote.lag(group)
 
@@ -434,10 +433,7 @@ class Controls(Waits):
         return self._handle.attributes.certificates
 
     def set_user(self, name: str, password: str) -> None:
-        """Add a user, or change its password.
-
-        `reset` doesn't undo that.
-        """
+        """Add a user, or change its password. `reset` doesn't undo that."""
         self._remote.set_user(name, password)
 
     def delete_user(self, name: str) -> None:

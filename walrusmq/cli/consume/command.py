@@ -61,13 +61,11 @@ Times are local by default. Timestamps may be out of order, so --until reads eac
 it stops at the first newer record. --last counts back from that record.
 
 With a group, only the lines that a pipe's reader has taken are committed. If it reads nothing for a minute after the
-last record, the command exits with 1.
+last record, the command exits with 1. So it does if the reader stands still for an hour, unless you pass --follow. It
+writes about a second's work ahead of the reader, and a rebalance waits up to a minute for those lines.
 
 If some records are unavailable, the command prints the rest and exits with 1. With --follow or --group, it never skips
 records.
-
-With a group, it also exits with 1 if a pipe's reader stands still for an hour, unless you pass --follow. It writes
-about a second's work ahead of that reader, and a rebalance waits up to a minute for those lines.
 
 A record that can't be decoded is printed as raw bytes. Finding the cluster's own registry needs describe-configs on the
 cluster. Your Kafka login is used there, but a SCRAM password is sent only over TLS. The same holds for produce.

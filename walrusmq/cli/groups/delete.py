@@ -73,7 +73,7 @@ async def delete(
 
     A job that assigns partitions to itself, as Flink does, has no members, so only --idle spares it. Both options spare
     the groups of `get` and `redrive`. --idle also spares named cursors, and groups with an offset in an open
-    transaction. It doesn't work on Apache Kafka.
+    transaction. Apache Kafka can't tell how long a group was idle.
     """
     from walrusmq.client.admin.admin import Admin
 

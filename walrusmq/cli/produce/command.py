@@ -63,9 +63,9 @@ A dump's records keep their partitions, unless the topic has too few. A new topi
 highest, and default settings. If producers would put the keys elsewhere, a long pipe shows that only at its end, and
 the exit code is then 1. In a script, use `set -o pipefail`, since produce can't see that consume has failed.
 
-A dump may also have handwritten lines such as `{"key": "k", "value": {"price": 1.10}}`, or come from `kcat -J`, `rpk
-topic consume` or `kafkactl consume -o json -k --print-timestamps`. rpk loses binary data, and kafkactl's is loaded as
-base64 text. Kafka UI and Redpanda Console save decoded records, so for the exact bytes choose "Include raw data" in
+A dump may also have handwritten lines such as `{"key": "k", "value": {"price": 1.10}}`, or come from `kcat -J`,
+`rpk topic consume` or `kafkactl consume -o json -k --print-timestamps`. rpk loses binary data, and kafkactl's is loaded
+as base64 text. Kafka UI and Redpanda Console save decoded records, so for the exact bytes choose "Include raw data" in
 Console.
 """
 EXAMPLES = """

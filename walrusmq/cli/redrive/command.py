@@ -41,8 +41,8 @@ groups have given up: if the letters are those of Spring or Kafka Connect, or ov
 --skip, --discard or a reset.
 
 A record that can't be sent stops its partition, and the exit code is 1. --skip doesn't skip it if the cause is a
-missing permission, a node that is down, or an open transaction. To skip any record, run `walrusmq groups reset
-walrusmq-redrive` with --topic, --partition and `--by 1`.
+missing permission, a node that is down, or an open transaction. To skip any record, run
+`walrusmq groups reset walrusmq-redrive` with --topic, --partition and `--by 1`.
 
 In a compacted topic, a record is refused if its key has a newer value, or was deleted. That check can miss a value that
 is written while the command runs.

@@ -464,9 +464,8 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
     With --older-than, each partition keeps everything from its first newer record on. A record without a timestamp
     counts as newer, unless 10,000 old ones follow it.
 
-    A stopped group that lags continues at the first record that stays.
-
-    A running consumer that lags may jump to the end instead, so stop it first.
+    A stopped group that lags continues at the first record that stays. A running consumer that lags may jump to the
+    end instead, so stop it first.
     """
     from walrusmq.cli.topics import undo
     from walrusmq.cli.topics.purge import delete_records, plan_purge

@@ -172,9 +172,9 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         this waits up to ``request_timeout_ms``. Then a warning names it: there, the group begins once it has a leader.
         It doesn't wait if it can see that the group begins further back than that, such as at the first record.
 
-        It waits for at most half of ``unreachable_timeout_ms``. With ACLs, it needs DescribeConfigs on the group to see
-        where that begins. A leader that takes a request and doesn't respond holds this up for ``request_timeout_ms`` in
-        any case.
+        With ACLs, seeing that needs DescribeConfigs on the group. The wait is at most half of
+        ``unreachable_timeout_ms``. A leader that takes a request and doesn't respond holds this up for
+        ``request_timeout_ms`` in any case.
         """
         if self._fetcher is not None or self._is_closed:
             self._require_fetching()
