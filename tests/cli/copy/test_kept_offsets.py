@@ -270,7 +270,7 @@ def test_it_stops_while_a_missed_tombstone_finds_no_free_offset(
     batches = Side.batches
     is_removed: list[None] = []
 
-    async def singly(side: Side, where: TopicPartition, topic_id: bytes, start: int, end: int, isolation: int):
+    async def singly(side: Side, where: TopicPartition, topic_id: bytes, start: int, end: int, isolation: str):
         """Fetch each batch anew, and let the source remove the tombstone after the key's value was read."""
         while start < end:
             if side.name == "source" and start == 3 and not is_removed:

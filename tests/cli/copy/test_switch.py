@@ -341,7 +341,8 @@ def test_verify_finds_a_record_that_differs(source, target, copier, monkeypatch,
     records_in = Side.records_in
 
     def garbled(side, where, batch):
-        return (each._replace(value=b"?") if each.value == b"c" else each for each in records_in(side, where, batch))
+        for some in records_in(side, where, batch):
+            yield [each._replace(value=b"?") if each.value == b"c" else each for each in some]
 
     with monkeypatch.context() as patch:
         patch.setattr(Side, "records_in", garbled)

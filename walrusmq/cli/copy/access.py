@@ -2,9 +2,9 @@
 
 from collections.abc import Awaitable, Collection
 
+from walrusmq.cli.copy import mirrors
 from walrusmq.cli.copy.job import Job
-from walrusmq.cli.copy.mirrors import mirror_of
-from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.sides import Refused, Side
 from walrusmq.client.access import Quota
 from walrusmq.protocol.acls import Acl, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
@@ -15,11 +15,11 @@ NOBODY = frozenset({"*", "ANONYMOUS"})
 
 
 class Access:
-    """``is_copied`` says whether the user has asked for the rules and quotas."""
+    """Only with --acls does it change the target."""
 
-    def __init__(self, job: Job, *, is_copied: bool) -> None:
+    def __init__(self, job: Job) -> None:
         self._job = job
-        self._is_copied = is_copied
+        self._is_copied = job.options.acls
         self._seen: set[Acl] = set()
         """The source's rules when they were last read."""
         self._created: set[Acl] = set()
@@ -29,9 +29,7 @@ class Access:
         """None if they can't be read, or the cluster lacks that feature."""
         try:
             return await side.call(request)
-        except SideFailed as failure:
-            if failure.error.is_retriable:
-                raise
+        except Refused as failure:
             if failure.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
                 line = f"the {side.name}'s {what} can't be read by this user, so they aren't compared"
                 is_needed = self._is_copied and what != "users"
@@ -82,7 +80,7 @@ class Access:
         due = set()
         for rule in rules & self._created:
             covered = [name for name in topics if rule.resource_type is ResourceType.TOPIC and rule.covers(name)]
-            if covered and all([await self._is_mirror(name) for name in covered]):
+            if covered and all([await mirrors.find(job, name) for name in covered]):
                 due.add(rule)
 
         if due and not await self._change(job.target.delete_acls(due)):
@@ -92,22 +90,11 @@ class Access:
             about = first_few(sorted({f"{rule.principal} on {rule.name}" for rule in kept}), MAX_NAMED)
             job.progress.notify(f"the target keeps {counted(len(kept), 'ACL')} that the source has removed: {about}")
 
-    async def _is_mirror(self, name: str) -> bool:
-        """A topic whose settings this user may not read is no mirror of this run."""
-        try:
-            return await mirror_of(self._job, name) is not None
-        except SideFailed as failure:
-            if failure.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                raise
-            return False
-
     async def _change(self, request: Awaitable[object]) -> bool:
         """Returns whether the target has accepted it."""
         try:
             await self._job.target.call(request)
-        except SideFailed as failure:
-            if failure.error.is_retriable:
-                raise
+        except Refused as failure:
             self._job.progress.notify(failure.message)  # `inspect` finds what is missing
             return False
         return True
@@ -128,9 +115,8 @@ class Access:
 
         users = {rule.principal.removeprefix("User:") for rule in rules if rule.principal.startswith("User:")} - NOBODY
         users.update(await self._ask(job.source, job.source.list_users(), "users") or ())
-        if users and (
-            missing := sorted(users.difference(await self._ask(job.target, job.target.list_users(), "users") or ()))
-        ):
+        known = await self._ask(job.target, job.target.list_users(), "users") if users else ()
+        if missing := sorted(users.difference(known or ())):
             job.progress.notify(
                 f"passwords can't be copied. Create these users on the target with `walrusmq users add NAME`, unless "
                 f"they have certificates or tokens: {first_few(missing, MAX_NAMED)}"

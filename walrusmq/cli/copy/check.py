@@ -5,8 +5,8 @@ from dataclasses import asdict
 
 import click
 
-from walrusmq.cli.copy import writers
 from walrusmq.cli.copy.groups import GroupReport
+from walrusmq.cli.copy.inspection import recent_clients
 from walrusmq.cli.copy.transfer import Transfer
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import tell
@@ -15,23 +15,23 @@ from walrusmq.runtime.text.plurals import counted, first_few
 MAX_NAMED = 3
 
 
-async def check(transfer: Transfer, *, only_groups: bool, as_json: bool) -> bool:
+async def check(transfer: Transfer) -> bool:
     """Print the state of each topic and group. Returns whether nothing stands in the way."""
-    progress = transfer.job.progress
+    options, progress = transfer.job.options, transfer.job.progress
     progress.is_quiet = True
     await transfer.start()
-    if not only_groups:
+    if not options.only_groups:
         await transfer.wait_for_quiet()
-    await transfer.inspect(only_groups=only_groups)
-    if not only_groups:
+    await transfer.inspect()
+    if not options.only_groups:
         await transfer.inspect_target()
         await _name_paused_writers(transfer)
 
-    is_ready = not progress.differences or (transfer.job.options.allows_differences and transfer.is_good)
+    is_ready = not progress.differences or (options.allow_differences and transfer.is_good)
     groups = [transfer.groups.reports[name] for name in sorted(transfer.groups.reports)]
     notes = [line for line in progress.notes if line not in progress.differences]
 
-    if as_json:
+    if options.as_json:
         result = {
             "is_ready": is_ready,
             "topics": [asdict(report) for report in transfer.reports],
@@ -65,7 +65,7 @@ async def check(transfer: Transfer, *, only_groups: bool, as_json: bool) -> bool
 
 async def _name_paused_writers(transfer: Transfer) -> None:
     """They are no difference, because a producer that has ended its work may stay connected."""
-    recent = await writers.recent_clients(transfer.job.source)
+    recent = await recent_clients(transfer.job.source)
     for report in transfer.reports:
         if report.topic in recent and not report.writers:
             who = first_few(sorted(recent[report.topic]), MAX_NAMED)

@@ -65,9 +65,10 @@ async def copy(**given: Any) -> int:
     timestamps and headers. Each group resumes at the same record. After an interruption, run the same command again:
     no record is lost or doubled. It exits with 0 only if the target gives the same results as the source.
     """
-    from walrusmq.cli.copy.run import Wishes, run
+    from walrusmq.cli.copy.job import Options
+    from walrusmq.cli.copy.run import run
 
     for pair in CONTRADICTIONS:
         if all(given[flag.removeprefix("--").replace("-", "_")] for flag in pair):
             raise click.UsageError(f"{pair[0]} and {pair[1]} contradict each other")
-    return await run(Wishes(**given))
+    return await run(Options(**given))

@@ -1,28 +1,27 @@
 """``walrusmq copy --failover``: promotes topics by the target's state alone, and says what is known to be missing."""
 
-from collections.abc import Collection
-
+from walrusmq.cli.connecting.bootstrap import is_named
 from walrusmq.cli.copy import mirrors
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.partitions import Broken
-from walrusmq.cli.copy.selection import Selection
 from walrusmq.cli.copy.sides import for_each
 from walrusmq.cli.copy.states import Stage
 from walrusmq.cli.copy.topic_copy import TopicCopy
-from walrusmq.cli.parsing.commands import Failed, confirm
+from walrusmq.cli.parsing.commands import Failed, confirm, show_result
 from walrusmq.findings.wording import printable
 from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.text.plurals import counted
 
 
-async def fail_over(job: Job, selection: Selection, addresses: Collection[str], *, is_confirmed: bool) -> list[str]:
-    """Returns the names of the promoted topics. If the user has given the source's ``addresses``, they must match."""
+async def fail_over(job: Job) -> bool:
+    """Returns whether all went well. If the user has given the source's addresses, they must match."""
+    selection = job.selection
     await job.journal.open()
     topics: dict[TopicCopy, Mirror | None] = {}
     for name, ours in sorted((await selection.among(job.target)).items()):
         topic = TopicCopy(job, ours, ours)  # nothing here reads the source's description
         mirror = await mirrors.find(job, name)
-        if mirror and addresses and not mirrors.is_of(mirror, addresses):
+        if mirror and is_named("from") and not mirrors.is_of(mirror, job.source):
             job.progress.notify(f"{name} is a mirror of {printable(mirror.source)}: give that address as --from")
         elif mirror or topic.chains:
             topics[topic] = mirror
@@ -39,14 +38,18 @@ async def fail_over(job: Job, selection: Selection, addresses: Collection[str], 
         job.progress.notify(
             "groups may read some records again. If the source returns with its topics, --append-late brings the rest"
         )
-    if due and not is_confirmed:
-        confirm(f"Promote {counted(len(due), 'topic')} without the source?")
+        if not job.options.yes:
+            confirm(f"Promote {counted(len(due), 'topic')} without the source?")
 
     await for_each(due, lambda topic: _promote(job, topic), len(due))
     for topic in topics:
         if dropped := await mirrors.find_dropped(job, topic.name):
             job.progress.fail(dropped)
-    return [topic.name for topic in due]
+
+    promoted = [topic.name for topic in due]
+    line = f"promoted {', '.join(promoted)}" if promoted else "all were promoted before"
+    show_result(job.options.as_json, {"promoted": promoted, "notes": list(job.progress.notes)}, line)
+    return not job.progress.differences or job.options.allow_differences
 
 
 def _say_what_is_missing(job: Job, topic: TopicCopy, mirror: Mirror | None) -> None:

@@ -15,7 +15,7 @@ from walrusmq.cli.copy import mirrors, settings
 from walrusmq.cli.copy.groups import SourceGroup
 from walrusmq.cli.copy.inspection import find_late
 from walrusmq.cli.copy.journal import TakenOver
-from walrusmq.cli.copy.sides import SideFailed, for_each
+from walrusmq.cli.copy.sides import Unavailable, for_each
 from walrusmq.cli.copy.states import Stage
 from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.cli.copy.transfer import Transfer
@@ -110,9 +110,7 @@ class Following:
     async def _tolerate(self, what: str, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()
-        except SideFailed as failure:
-            if not failure.error.is_retriable:
-                raise
+        except Unavailable as failure:
             if what == "topics" and not self._progress.last_state(what):
                 for followed in self._followed.values():  # a promotion without the source needs to know the lags
                     followed.due_s.pop("feeding", None)
@@ -148,10 +146,9 @@ class Following:
             self._start_chore("groups", self._copy_groups)
             self._start_chore("shortening", self._transfer.shorten_journal)
             self._start_chore("feeding", self._report_feeding)
+            self._start_chore("schemas", self._transfer.schemas.keep_up)
         if _is_due(self._due_s, "access", ACCESS_S):
             self._start_chore("access", self._transfer.access.copy)
-        if is_round and self._transfer.schemas is not None:
-            self._start_chore("schemas", partial(self._transfer.schemas.keep_up, dict(topics)))
 
     def _start_chore(self, what: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         if what not in self._chores or self._chores[what].done():
@@ -160,25 +157,21 @@ class Following:
     async def _pass(self, topic: TopicCopy, followed: _Followed, is_thorough: bool) -> None:
         await topic.attempt(partial(self._keep_up, topic, followed, is_thorough))
         trouble = topic.trouble
-        is_passing = isinstance(trouble, SideFailed) and trouble.error.is_retriable
-        followed.has_passed |= not is_passing
+        followed.has_passed |= not isinstance(trouble, Unavailable)
 
         if trouble is None:
             followed.fed_ms = clocks.wall_ms()
             self._progress.state(("trouble", topic.name), "")
-        elif is_passing:
+        elif isinstance(trouble, Unavailable):
             self._progress.state(("trouble", topic.name), "waits", f"{topic.name} waits: {trouble.message}")
-        elif isinstance(trouble, TakenOver):
-            is_ending = topic.state.holder or not topic.state.stage.is_fed
-            followed.due_s["retry"] = clocks.steady_s() + (0 if is_ending else RETRY_S)
-            if not is_ending:
-                self._progress.state(("trouble", topic.name), trouble.message)
+        elif isinstance(trouble, TakenOver) and (topic.state.holder or not topic.state.stage.is_fed):
+            return  # another run is ending the topic's copy, which a later pass finds out
         else:
             followed.due_s["retry"] = clocks.steady_s() + RETRY_S
             self._progress.state(("trouble", topic.name), trouble.message)
 
     async def _keep_up(self, topic: TopicCopy, followed: _Followed, is_thorough: bool) -> None:
-        await self._transfer.catch_up(topic, is_thorough=is_thorough)
+        await topic.catch_up(self._transfer.schemas.bring, is_thorough=is_thorough)
         if not is_thorough:
             return
 
@@ -186,7 +179,7 @@ class Following:
         if topic.stage.is_fed:
             await self._watch_transactions(topic, followed)
             if _is_due(followed.due_s, "settings", SETTINGS_S):
-                await settings.follow(self._job, topic.pair.topic_key, is_new=False)
+                await settings.follow(self._job, topic.key, is_new=False)
                 self._progress.state(("dropped", topic.name), await mirrors.find_dropped(self._job, topic.name))
         else:
             followed.held = {}
@@ -224,11 +217,10 @@ class Following:
         if _is_due(self._due_s, "recheck", RECHECK_GROUPS_S):
             transfer.groups.check_again()
 
-        topics = dict(transfer.topics)
-        groups = await transfer.groups.read(topics)
+        groups = await transfer.groups.read()
         await self._wait_for_passes()
         has_records = all(each.has_passed for each in self._followed.values())
-        await transfer.groups.write(groups, topics)
+        await transfer.groups.write(groups)
         self.has_passed |= has_records
 
         for name, group in groups.items():
@@ -269,7 +261,7 @@ class Following:
             news = max(followed.fed_ms, self._progress.written_ms.get(topic.name, 0)), topic.lag
             if news[0] and news != followed.reported and clocks.steady_s() >= followed.due_s.get("feeding", 0):
                 with contextlib.suppress(TakenOver):
-                    await mirrors.report_feeding(self._job, topic.pair.topic_key, *news)
+                    await mirrors.report_feeding(self._job, topic.key, *news)
                 followed.reported = news
                 followed.due_s["feeding"] = clocks.steady_s() + feeding_interval_s(len(fed))
 

@@ -3,32 +3,26 @@
 A group has *moved* once it has members or commits of its own on the target. See `GroupState` for when that ends.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.journal import TakenOver
 from walrusmq.cli.copy.selection import may_miss_groups
-from walrusmq.cli.copy.sides import Side, SideFailed, for_each
+from walrusmq.cli.copy.sides import Refused, Side, for_each, tolerating
 from walrusmq.cli.copy.states import MARK, GroupStage, GroupState, Sighting, is_due
 from walrusmq.cli.copy.topic_copy import TopicCopy
-from walrusmq.cli.copy.translation import Translated, translate
-from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.admin import listings
+from walrusmq.cli.copy.translation import Translation
 from walrusmq.client.admin.admin import HAS_MEMBERS
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.committed import Commit
+from walrusmq.client.raw_batches import Commit, Commits
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 
 SHARE = "share"
 STREAMS = "streams"
-IDLE_STATES = ("Empty", "Dead")
 IS_USED = HAS_MEMBERS | {ErrorCode.NON_EMPTY_GROUP}
-
-type Commits = dict[TopicPartition, Commit]
-type Topics = Mapping[str, TopicCopy]
 
 
 class SourceGroup(NamedTuple):
@@ -55,13 +49,17 @@ class GroupReport:
 
 
 class Groups:
-    """Copies the offsets of the groups that read the copied topics. ``names`` selects the groups; None means all."""
+    """Copies the offsets of the groups that read the copied topics."""
 
-    def __init__(self, job: Job, names: Collection[str] | None) -> None:
+    def __init__(self, job: Job, topics: Mapping[str, TopicCopy]) -> None:
         self.reports: dict[str, GroupReport] = {}
         """The result of the last `write` or `inspect`."""
         self._job = job
-        self._names = names
+        self._names = set(job.options.group)
+        """Those that the user has chosen, if any."""
+        self._latest_topics = topics
+        self._topics: dict[str, TopicCopy] = {}
+        """The run's topics at the last `read`."""
         self._settled: dict[str, tuple[SourceGroup, bool]] = {}
         """What each group's report was made from: the source's group, and whether it had members on the target."""
         self._refusals: dict[str, str] = {}
@@ -75,66 +73,64 @@ class Groups:
         """The groups that have their offsets on the target because of this copy."""
         return sorted(name for name, report in self.reports.items() if not (report.has_moved or report.differences))
 
-    async def _list(self, side: Side) -> listings.Listing:
-        return await side.call(listings.list_available(side, listings.GROUPS))
-
     async def all_on_target(self) -> set[str] | None:
         """The names of the target's groups. None if some may be missing."""
-        listing = await self._list(self._job.target)
-        return None if listing.gap or await may_miss_groups(self._job.target) else set(listing.entries)
+        target = self._job.target
+        listing = await target.groups()
+        return None if listing.gap or await may_miss_groups(target) else set(listing.protocols)
 
-    async def read(self, topics: Topics, *, is_final: bool = False) -> dict[str, SourceGroup]:
-        """The source's groups in these topics. If some are missing from its listing, the others are still copied."""
-        if self._names is not None and not self._names:
+    async def read(self, *, is_final: bool = False) -> dict[str, SourceGroup]:
+        """The source's groups in the topics. If some are missing from its listing, the others are still copied."""
+        if self._job.options.no_groups:
             return {}
 
-        listing = await self._list(self._job.source)
+        self._topics = dict(self._latest_topics)
+        listing = await self._job.source.groups()
         self._gap = listing.gap
-        if not listing.is_checked and self._names is None:
+        if not listing.is_checked and not self._names:
             self._job.progress.notify(
                 "groups without a coordinator on the source would go unnoticed: that check needs the right to describe "
-                f"{listings.GROUPS.topic}"
+                "__consumer_offsets"
             )
 
-        kinds = listings.group_protocols(listing.entries)
-        active = _active(listing.entries)
         found = {}
 
         async def read_one(name: str) -> None:
-            group = await self._read_one(name, kinds.get(name, ""), name in active, topics, is_final)
+            group = await self._read_one(name, listing.protocols.get(name, ""), name in listing.active, is_final)
             if group.commits or group.problem or (is_final and group.is_active):
                 found[name] = group
-            elif self._names is not None:
+            elif self._names:
                 found[name] = group._replace(problem="it has no offsets in these topics on the source")
 
-        await for_each(kinds if self._names is None else self._names, read_one)
+        await for_each(self._names or listing.protocols, read_one)
         return found
 
-    async def _read_one(self, name: str, kind: str, is_active: bool, topics: Topics, is_final: bool) -> SourceGroup:
+    async def _read_one(self, name: str, kind: str, is_active: bool, is_final: bool) -> SourceGroup:
         try:
             commits, pending = await _commits(self._job.source, name, kind, is_stable=is_final)
-        except SideFailed as failure:
-            if failure.error.is_retriable:
-                raise
+        except Refused as failure:
             return SourceGroup(kind, is_active, {}, failure.message)
 
         def is_wanted(where: TopicPartition, commit: Commit) -> bool:
-            topic = topics.get(where.topic)
+            topic = self._topics.get(where.topic)
             return topic is not None and not (commit.metadata == MARK and topic.earlier)  # it came from the target
 
         wanted = {where: commit for where, commit in commits.items() if is_wanted(where, commit)}
-        is_open = any(where.topic in topics for where in pending)
+        is_open = any(where.topic in self._topics for where in pending)
         return SourceGroup(kind, is_active, wanted, "an open transaction is about to commit for it" if is_open else "")
 
     def check_again(self) -> None:
         """Make the next `write` look at every group, since groups may have been used or deleted on the target."""
         self._settled.clear()
 
-    async def write(self, groups: Mapping[str, SourceGroup], topics: Topics, *, only_checks: bool = False) -> None:
+    async def write(self, groups: Mapping[str, SourceGroup], *, only_checks: bool = False) -> None:
         """Translate and commit offsets that were read before the records were copied."""
-        used = _active((await self._list(self._job.target)).entries) if groups else set()
+        used = (await self._job.target.groups()).active if groups else set()
         changed = {name: group for name, group in groups.items() if (group, name in used) != self._settled.get(name)}
-        translated = await _translate(changed.values(), topics)
+        names = {where.topic for group in changed.values() for where in group.commits}
+        if any(self._topics[name].earlier for name in names):
+            await self._job.source_journal.catch_up()
+        translations = {name: Translation(self._topics[name]) for name in names}
         self.reports = {name: report for name, report in self.reports.items() if name in groups}
 
         async def write_one(name: str) -> None:
@@ -143,7 +139,7 @@ class Groups:
             wanted: Commits = {}
             inexact = ""
             for where, (offset, text) in group.commits.items():
-                found, problem = translated[where, offset]
+                found, problem = translations[where.topic].of(where, offset)
                 if found is None:
                     report.differences = report.differences or ([problem] if problem else [])
                 else:
@@ -152,10 +148,8 @@ class Groups:
 
             report.differences += [group.problem] if group.problem else []
             try:
-                await self._settle(group, wanted, report, topics, only_checks)
-            except SideFailed as failure:
-                if failure.error.is_retriable:
-                    raise
+                await self._settle(group, wanted, report, only_checks)
+            except Refused as failure:
                 report.differences.append(failure.message)
                 self._refusals[name] = failure.message
             except TakenOver as failure:
@@ -170,9 +164,7 @@ class Groups:
 
         await for_each(changed, write_one)
 
-    async def _settle(
-        self, group: SourceGroup, wanted: Commits, report: GroupReport, topics: Topics, only_checks: bool
-    ) -> None:
+    async def _settle(self, group: SourceGroup, wanted: Commits, report: GroupReport, only_checks: bool) -> None:
         name = report.group
         if not wanted:
             return
@@ -183,7 +175,7 @@ class Groups:
         states: list[GroupState] = []
         changes: Commits = {}
 
-        for topic in (topics[each] for each in sorted({where.topic for where in wanted})):
+        for topic in (self._topics[each] for each in sorted({where.topic for where in wanted})):
             own = {where: commit for where, commit in wanted.items() if where.topic == topic.name}
             seen = {where: Sighting(group.commits[where].offset, own[where], present.get(where)) for where in own}
             is_marking = group.kind != SHARE and any(chain.last.marks_commits for chain in topic.chains.values())
@@ -192,13 +184,13 @@ class Groups:
             changes |= {where: each.wanted for where, each in seen.items() if is_due(each, states[-1].stage)}
 
         if not only_checks:
-            if changes and await self._commit(name, group.kind, changes, topics):
+            if changes and await self._commit(name, group.kind, changes):
                 present |= changes
                 changes = {}
                 self._refusals.pop(name, None)
             has_members |= bool(changes)
 
-            await job.journal.create(job.options.replicas)
+            await job.journal.create()
             unwritten = {where.topic for where in changes}
             await for_each((state for state in states if state.key[0] not in unwritten), job.journal.add_group)
 
@@ -208,7 +200,7 @@ class Groups:
 
     def _state(self, name: str, topic: TopicCopy) -> GroupState:
         """What this turn has stored about a group, or else the turn before it."""
-        key = *topic.pair.topic_key, name
+        key = *topic.key, name
         turn = topic.turn
         if (own := self._job.journal.groups.get(key)) and own.turn == turn:
             return own
@@ -244,24 +236,20 @@ class Groups:
                 "the group there"
             )
 
-    async def _commit(self, name: str, kind: str, changes: Commits, topics: Topics) -> bool:
+    async def _commit(self, name: str, kind: str, changes: Commits) -> bool:
         """Returns False if the group has members on the target."""
-        job = self._job
+        target = self._job.target
         for topic in {where.topic for where in changes}:
-            await topics[topic].hold_lease()
+            await self._topics[topic].hold_lease()
 
-        try:
+        with tolerating(*IS_USED), target.blamed():
             if kind == SHARE:
                 await self._configure(name)
-                offsets = {where: commit.offset for where, commit in changes.items()}
-                await job.target.call(job.target.reset_share_group(name, offsets))
+                await target.reset_share_group(name, {where: commit.offset for where, commit in changes.items()})
             else:
-                await job.target.commit(name, changes)
-        except SideFailed as failure:
-            if failure.code not in IS_USED:
-                raise
-            return False
-        return True
+                await target.commit(name, changes)
+            return True
+        return False
 
     async def _configure(self, name: str) -> None:
         """Give a share group the settings that it has on the source, unless it has its own."""
@@ -276,26 +264,28 @@ class Groups:
             await target.call(target.alter_group_configs(name, wanted))
         self._configured.add(name)
 
-    async def inspect(self, topics: Topics) -> None:
+    async def inspect(self) -> None:
         """Compare all groups without writing, and add to their reports who still reads on the source."""
         job = self._job
-        groups = await self.read(topics, is_final=True)
+        groups = await self.read(is_final=True)
         self.check_again()
-        await self.write(groups, topics, only_checks=True)
-        await for_each(groups, lambda name: self._inspect_one(name, groups[name], topics))
+        await self.write(groups, only_checks=True)
+        await for_each(groups, lambda name: self._inspect_one(name, groups[name]))
 
-        if self._names is None and self._gap:
+        if self._names or job.options.no_groups:
+            return
+        if self._gap:
             job.progress.fail(f"on the source, {self._gap}. Start its nodes, and run this again")
-        if self._names is None and await may_miss_groups(job.source):
+        if await may_miss_groups(job.source):
             job.progress.fail(
                 "the source's ACLs may hide groups from this user: give it the right Describe on the cluster, or "
                 "choose with --group or --no-groups"
             )
 
-    async def _inspect_one(self, name: str, group: SourceGroup, topics: Topics) -> None:
+    async def _inspect_one(self, name: str, group: SourceGroup) -> None:
         report = self.reports[name]
         if group.is_active:
-            report.readers = await _find_readers(self._job.source, name, group, topics)
+            report.readers = await _find_readers(self._job.source, name, group, self._topics)
 
         if report.readers and report.has_moved:
             report.differences.insert(
@@ -303,10 +293,10 @@ class Groups:
             )
         elif report.readers:
             report.differences = ["it still has members on the source. Stop them, and run this again"]
-        elif not (group.commits or report.differences) and self._names is None:
+        elif not (group.commits or report.differences) and not self._names:
             del self.reports[name]
         elif group.kind == SHARE and not report.has_moved:
-            report.differences += await _find_finished_jobs(self._job.source, name, topics)
+            report.differences += await _find_finished_jobs(self._job.source, name, self._topics)
 
         if group.kind == STREAMS and group.commits and not self._job.why_not_placed:
             self._job.progress.notify(
@@ -314,47 +304,20 @@ class Groups:
             )
 
 
-def _active(entries: dict[str, Any]) -> set[str]:
-    return {name for name, state in listings.group_states(entries).items() if state not in IDLE_STATES}
-
-
 async def _commits(side: Side, name: str, kind: str, *, is_stable: bool) -> tuple[Commits, list[TopicPartition]]:
-    try:
+    with tolerating(ErrorCode.GROUP_ID_NOT_FOUND), side.blamed():
         if kind != SHARE:
             return await side.commits(name, is_stable=is_stable)
-        positions = await side.call(side.share_group_offsets(name))
-    except SideFailed as failure:
-        if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
-        return {}, []
-
-    starts = {where: position.start_offset for where, position in positions.items()}
-    return {where: Commit(start, "") for where, start in starts.items() if start is not None}, []
+        starts = {where: each.start_offset for where, each in (await side.share_group_offsets(name)).items()}
+        return {where: Commit(start, "") for where, start in starts.items() if start is not None}, []
+    return {}, []
 
 
-async def _translate(groups: Collection[SourceGroup], topics: Topics) -> dict[tuple[TopicPartition, int], Translated]:
-    places: dict[str, set[tuple[int, int]]] = {}
-    for group in groups:
-        for where, commit in group.commits.items():
-            places.setdefault(where.topic, set()).add((where.partition, commit.offset))
-
-    found: dict[tuple[TopicPartition, int], Translated] = {}
-    for name, some in places.items():
-        try:
-            translated = await translate(topics[name], some)
-        except Failed as failure:
-            translated = dict.fromkeys(some, Translated(None, failure.message))
-        found |= {(TopicPartition(name, number), offset): each for (number, offset), each in translated.items()}
-    return found
-
-
-async def _find_readers(source: Side, name: str, group: SourceGroup, topics: Topics) -> list[str]:
+async def _find_readers(source: Side, name: str, group: SourceGroup, topics: Mapping[str, TopicCopy]) -> list[str]:
     """The members of an active group that may read these topics."""
     try:
         members = (await source.call(source.describe_group(name))).members
-    except SideFailed as failure:
-        if failure.error.is_retriable:
-            raise
+    except Refused:
         return ["unknown members"] if group.commits else []  # such as those of a streams group
 
     readers = [member for member in members if any(where.topic in topics for where in member.partitions)]
@@ -363,7 +326,7 @@ async def _find_readers(source: Side, name: str, group: SourceGroup, topics: Top
     return sorted(f"{member.client_id} at {member.host.removeprefix('/')}" for member in readers)
 
 
-async def _find_finished_jobs(source: Side, name: str, topics: Topics) -> list[str]:
+async def _find_finished_jobs(source: Side, name: str, topics: Mapping[str, TopicCopy]) -> list[str]:
     """Only a share group's start offsets can be set, so the jobs that it has finished beyond those would run again."""
     found = []
     for where, (start, backlog, _) in (await source.call(source.share_group_offsets(name))).items():

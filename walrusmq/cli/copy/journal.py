@@ -10,24 +10,22 @@ import asyncio
 import json
 import math
 import secrets
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import Any
 
 from walrusmq.cli.copy import states
 from walrusmq.cli.copy.chains import Chain
-from walrusmq.cli.copy.merged import Merged
-from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.sides import Log, Side, SideFailed, tolerating
 from walrusmq.cli.copy.states import GroupState, TopicState
 from walrusmq.cli.copy.waypoints import Key, TopicKey, Waypoint
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.consumer.isolation import READ_UNCOMMITTED
 from walrusmq.client.encoding import NO_HEADERS, Unsent, encode_batch
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.runtime.timing import clocks
+from walrusmq.runtime.work.merged import Merged
 
 TOPIC = "_walrusmq_copy"
 WHERE = TopicPartition(TOPIC, 0)
@@ -68,7 +66,7 @@ class Journal:
     a topic when it sees another run's record for it.
     """
 
-    def __init__(self, target: Side) -> None:
+    def __init__(self, target: Side, replicas: int) -> None:
         self.chains: dict[Key, Chain] = {}
         self.groups: dict[tuple[str, str, str], GroupState] = {}
         self.run = secrets.token_hex(4)
@@ -76,6 +74,8 @@ class Journal:
         self.others_seen_s: dict[TopicKey, float] = {}
         """When this run last saw a record of another run, by topic."""
         self._target = target
+        self._log = Log(target, WHERE, NO_TOPIC_ID).uncommitted
+        self._replicas = replicas
         self._states: dict[TopicKey, TopicState] = {}
         self._claimed: set[TopicKey] = set()
         self._start = self._end = self._applied = 0
@@ -88,17 +88,13 @@ class Journal:
         self.exists = self.exists or bool(await self._target.topics(TOPIC))
         await self.catch_up()
 
-    async def create(self, replicas: int) -> None:
+    async def create(self) -> None:
         """Create the topic, unless it exists."""
         async with self._lock:
-            if self.exists:
-                return
-            try:
-                creation = self._target.create_topic(TOPIC, partitions=1, replication_factor=replicas, configs=SETTINGS)
-                await self._target.call(creation)
-            except SideFailed as failure:
-                if failure.code != ErrorCode.TOPIC_ALREADY_EXISTS:
-                    raise
+            target = self._target
+            if not self.exists:
+                with tolerating(ErrorCode.TOPIC_ALREADY_EXISTS), target.blamed():
+                    await target.create_topic(TOPIC, partitions=1, replication_factor=self._replicas, configs=SETTINGS)
             self.exists = True
 
     def state(self, topic: TopicKey) -> TopicState:
@@ -118,11 +114,8 @@ class Journal:
 
     async def _read_all(self) -> None:
         asked_s = _clocks_s()
-        await self._read_to(await self._offset(LATEST))
+        await self._read_to(await self._log.end())
         self._seen_s = asked_s
-
-    async def _offset(self, at: int) -> int:
-        return (await self._target.offsets([WHERE], at, READ_UNCOMMITTED))[WHERE]
 
     async def hold_lease(self, topic: TopicKey) -> None:
         """Renew the lease if necessary. Call this right before each write. Raises TakenOver."""
@@ -193,21 +186,11 @@ class Journal:
             try:
                 if self._end < start:
                     await self._load_checkpoint(start)
-                async for offset, value in self._values(self._end, end):
-                    self._apply(self._decode(value, offset), offset)
+                async for record in self._log.records(self._end, end):
+                    self._apply(self._decode(record.value or b"", record.offset), record.offset)
                 self._end = max(self._end, end)
             except SideFailed as failure:
-                if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
-                    raise
-                self._start = await self._offset(EARLIEST)
-                if self._start <= start:
-                    raise
-
-    async def _values(self, start: int, end: int) -> AsyncIterator[tuple[int, bytes]]:
-        async for _, batch in self._target.batches(WHERE, NO_TOPIC_ID, start, end, READ_UNCOMMITTED):
-            for record in () if batch is None else self._target.records_in(WHERE, batch):
-                if record.offset >= start:
-                    yield record.offset, record.value or b""
+                self._start = await self._log.start_after(failure, start)
 
     def _decode(self, value: bytes, offset: int) -> Entry:
         try:
@@ -265,7 +248,7 @@ class Journal:
     async def shorten(self, groups: Collection[str] | None) -> None:
         """Replace the records with a checkpoint. If all the target's ``groups`` are known, others are forgotten."""
         target = self._target
-        self._start = await self._offset(EARLIEST)
+        self._start = await self._log.start()
         if not self.is_long:  # another run has done it
             return
 
@@ -275,7 +258,7 @@ class Journal:
         for (name, topic_id, number), chain in long.items():
             if name in topics and topics[name].topic_id.hex() == topic_id:
                 where = TopicPartition(name, number)
-                chain.forget_before((await target.offsets([where], EARLIEST, READ_UNCOMMITTED))[where])
+                chain.forget_before((await target.starts([where]))[where])
 
         self.groups = {key: state for key, state in self.groups.items() if groups is None or key[2] in groups}
         stored = [[each.encode().decode() for each in some.values()] for some in (self._states, self.groups)]
@@ -291,8 +274,8 @@ class Journal:
     async def _load_checkpoint(self, start: int) -> None:
         """Go on from a whole checkpoint that leaves out no record. Without one, somebody has purged the journal."""
         checkpoints: dict[tuple[int, str], dict[int, bytes]] = {}
-        async for offset, value in self._values(start, await self._offset(LATEST)):
-            if not value.startswith(_PART):
+        async for record in self._log.records(start, await self._log.end()):
+            if not (value := record.value or b"").startswith(_PART):
                 continue
 
             try:
@@ -305,7 +288,7 @@ class Journal:
                     self._end = head["end"]
                     return
             except ValueError, TypeError, KeyError, AttributeError, RecursionError:
-                raise self._unknown(offset) from None
+                raise self._unknown(record.offset) from None
 
         if self._end:
             raise JournalFailed(LOST)

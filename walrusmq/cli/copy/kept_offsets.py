@@ -8,30 +8,27 @@ The target's end therefore says how far the copy has got. A waypoint only vouche
 lies before its target offset. It also fences other runs, and remembers whether keys have to be compared.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from walrusmq.cli.copy import modes, partitions
-from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy import modes, partitions, settings
+from walrusmq.cli.copy.job import MAX_SKIPPING, Job
 from walrusmq.cli.copy.keys import KEY_OVERHEAD_BYTES, MAX_KEYS_BYTES, deleted_keys
 from walrusmq.cli.copy.partitions import Broken, PartitionCopy
-from walrusmq.cli.copy.topics import RetentionPolicy
+from walrusmq.cli.copy.settings import RetentionPolicy
+from walrusmq.cli.copy.sides import for_each
 from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.topics.rollover import refused_rollovers
-from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
+from walrusmq.cli.topics.setting_effects import is_protected
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, Fields, Unsent, encode_placed_batch, one_by_one, size_of
 from walrusmq.client.errors import ClientError
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import PLACED
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
-
-if TYPE_CHECKING:
-    from walrusmq.cli.copy.topics import TopicPair
 
 MAX_EMPTY_OFFSETS = 2**31 - 1
 """The most offsets that a batch's header can cover."""
@@ -48,11 +45,8 @@ MAX_KEY_CHECKS = 5
 class PlacingCopy(PartitionCopy):
     """Copies one partition with its offsets."""
 
-    def __init__(self, job: Job, topic: TopicPair, number: int) -> None:
-        super().__init__(job, topic, number)
-        self._comparing = job.comparing
-        self._deleted_keys: list[bytes] | None = None
-        """The keys whose missed tombstones wait for unused offsets. None until they are looked for in this pass."""
+    _deleted_keys: list[bytes] | None = None
+    """The keys whose missed tombstones wait for unused offsets. None until they are looked for in this pass."""
 
     @property
     def position(self) -> int:
@@ -81,7 +75,7 @@ class PlacingCopy(PartitionCopy):
         start = self._waypoint.source_offset
         await self._skip(start)
 
-        if not self.hole:  # otherwise the target has records before the start, and `starts` decides about those
+        if not self.hole:  # otherwise the target has records before the start, and `follow_starts` decides about those
             await self._target.delete_before(self.where, start)
         while self.is_before_start:
             await self._add_waypoint([])
@@ -96,7 +90,7 @@ class PlacingCopy(PartitionCopy):
     async def _has_no_records(self) -> bool:
         if self._reached > self._waypoint.target_offset:
             return False
-        return (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where] == self.target_end
+        return await self.ours.start() == self.target_end
 
     async def _copy(self, start: int, end: int) -> None:
         await super()._copy(start, end)
@@ -121,7 +115,8 @@ class PlacingCopy(PartitionCopy):
         A missed tombstone has left a gap on the source. So the keys are compared before the first gap is passed.
         """
         if self._deleted_keys is None and self.has_unchecked_keys:
-            self._deleted_keys = await self._find_deleted_keys() if await self._is_compacted() else []
+            is_compacted = await settings.is_compacted(self._job, self.where.topic)
+            self._deleted_keys = await self._find_deleted_keys() if is_compacted else []
 
         keys = self._deleted_keys
         if not keys:
@@ -138,11 +133,9 @@ class PlacingCopy(PartitionCopy):
         for some in _batches_of(by_offset, self._batch_bytes):
             await self._write_runs(some, [field for offset in some for field in by_offset[offset]], codec)
 
-        if deleted := len(by_offset) - len(offsets):
-            self._progress.records[self.where.topic] -= deleted
-            self._progress.notify(
-                f"{self.where}: deleted {counted(deleted, 'key')} whose tombstones the source has removed"
-            )
+        deleted = len(by_offset) - len(offsets)
+        self._progress.records[self.where.topic] -= deleted
+        self._report_deleted(deleted)
 
     async def _write_runs(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         """Write a batch for each run of records without a long gap."""
@@ -208,11 +201,7 @@ class PlacingCopy(PartitionCopy):
 
         span = range(self.target_end, end)
         batch = encode_placed_batch(records, codec, offsets, span)
-        self._bytes_since_waypoint += len(batch)
-
-        await self._target.connect(self.where)
-        await self._journal.hold_lease(self._topic.topic_key)
-        if (offset := await self._target.produce(self.where, batch)) != span.start:
+        if (offset := await self._produce(batch)) != span.start:
             raise Broken(f"the target has put offset {span.start} of {self.where} at {offset}")
         self._reached = end
 
@@ -221,18 +210,13 @@ class PlacingCopy(PartitionCopy):
         is_outdated = self.has_unchecked_keys != waypoint.has_unchecked_keys
         return not waypoint.room or is_outdated or self._bytes_since_waypoint > partitions.MAX_BYTES_PER_WAYPOINT
 
-    async def _is_compacted(self) -> bool:
-        policies = [await RetentionPolicy.of(side, self.where.topic) for side in (self._source, self._target)]
-        return any(policy.is_compacted for policy in policies)
-
     async def _find_deleted_keys(self) -> list[bytes]:
         """As many of the keys that need a tombstone as fit in memory."""
         found: list[bytes] = []
         size_bytes = 0
 
-        async with self._comparing:
-            start = (await self._source.offsets([self.where], EARLIEST, READ_COMMITTED))[self.where]
-            async for keys in deleted_keys(self._source, self._target, self._topic, self.where.partition, start):
+        async with self._job.comparing:
+            async for keys in deleted_keys(self.theirs, self.ours, await self.theirs.start()):
                 found += keys
                 size_bytes += sum(len(key) + KEY_OVERHEAD_BYTES for key in keys)
                 if size_bytes > MAX_KEYS_BYTES:
@@ -253,7 +237,7 @@ class PlacingCopy(PartitionCopy):
         """Handle the tombstones that the source has removed during this pass, if it has unused offsets further on."""
         for _ in range(MAX_KEY_CHECKS):
             # The end comes first, so that a tombstone can't follow a value that its key gets after the comparison.
-            end = (await self._source.offsets([self.where], LATEST, READ_COMMITTED))[self.where]
+            end = await self.theirs.stable_end()
             self._deleted_keys = keys = await self._find_deleted_keys()
             if not (count := len(keys)):
                 return
@@ -279,18 +263,9 @@ class PlacingCopy(PartitionCopy):
         self._reached = end
         return True
 
-    async def check_target(self) -> None:
-        """Find out how far the target has got. Raises InUse, or Broken if it has lost records."""
-        start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
-        end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
-
-        await self._journal.catch_up()
-        if end < self.target_end:
-            raise self.lost(end)
-
+    async def _find_arrivals(self, start: int, end: int) -> None:
         own_end = self.target_end
-        unseen = max(start, own_end)
-        async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
+        async for header, _ in self.ours.uncommitted.batches(start, end):
             if header.base_sequence == PLACED:
                 own_end = header.last_offset + 1
             elif header.has_records:
@@ -298,7 +273,7 @@ class PlacingCopy(PartitionCopy):
                 raise self._foreign(header.base_offset)
 
         # A run checks the target before it goes on after other batches. So only those after its last are in doubt.
-        if own_end < end and self._options.fails_over:
+        if own_end < end and self._job.options.failover:
             self._progress.notify(f"{self.where} on the target has no records at offsets {own_end} to {end - 1}")
             end = own_end
         elif own_end < end and await self._needs_offsets(own_end, end):
@@ -309,18 +284,12 @@ class PlacingCopy(PartitionCopy):
 
     async def _needs_offsets(self, first: int, end: int) -> bool:
         """Whether the source has records in this range that haven't expired, or may yet get some."""
-        if end > (await self._source.offsets([self.where], LATEST, READ_COMMITTED))[self.where]:
+        if end > await self.theirs.stable_end():
             return True
 
-        retention_ms = (await RetentionPolicy.of(self._source, self.where.topic)).retention_ms
-        at = EARLIEST if retention_ms < 0 else max(0, clocks.wall_ms() - retention_ms)
-        first = max(first, (await self._source.offsets([self.where], at, READ_COMMITTED))[self.where])
-
-        async for _, batch in self._source.batches(self.where, self._topic.source_id, first, end, READ_COMMITTED):
-            records = () if batch is None else self._source.records_in(self.where, batch)
-            if any(first <= record.offset < end for record in records):
-                return True
-        return False
+        policy = RetentionPolicy.of(await self._job.source.configs(self.where.topic))
+        unexpired = await policy.first_unexpired(self._job.source, [self.where])
+        return await self.theirs.has_records(max(first, unexpired[self.where]), end)
 
 
 def _batches_of(by_offset: dict[int, Fields], max_bytes: int) -> Iterator[list[int]]:
@@ -336,3 +305,36 @@ def _batches_of(by_offset: dict[int, Fields], max_bytes: int) -> Iterator[list[i
         offsets.append(offset)
 
     yield offsets
+
+
+async def reach_starts(copies: Collection[PlacingCopy], job: Job) -> None:
+    """Move new partitions of the target to the offsets at which they begin on the source."""
+
+    async def reach(copy: PlacingCopy) -> None:
+        async with job.skipping:
+            await copy.reach_start()
+
+    behind = [copy for copy in copies if copy.is_before_start]
+    ranges = {copy.where: (copy.target_end, copy.position, ()) for copy in behind}
+    with job.progress.working_on(ranges, "skipping to the first offsets"):
+        await for_each(behind, reach, MAX_SKIPPING)
+
+
+async def follow_starts(copies: Collection[PlacingCopy], job: Job) -> None:
+    """Delete a topic's copied records that the source has deleted since, unless the target is set to keep them."""
+    theirs = await job.source.starts(copy.where for copy in copies)
+    ours = await job.target.starts(theirs)
+    starts = {copy.where: min(theirs[copy.where], copy.target_end) for copy in copies}
+    if not (moved := [where for where, start in starts.items() if ours[where] < start]):
+        return
+
+    topic, notify = moved[0].topic, job.progress.notify
+    configs = await job.target.configs(topic)
+    kept = f"{topic} keeps records on the target that the source has deleted, since"
+    if RetentionPolicy.of(await job.source.configs(topic)).expires_before(RetentionPolicy.of(configs)):
+        notify(f"{kept} its retention is longer there")
+    elif is_protected({name: each.value or "" for name, each in configs.items()}):
+        notify(f"{kept} it is protected")
+    else:
+        notify(f"{topic}: the source has deleted its oldest records, so they are deleted on the target too")
+        await for_each(moved, lambda where: job.target.delete_before(where, starts[where]))

@@ -6,12 +6,7 @@ The source keeps a tombstone only for ``delete.retention.ms``. A copy that comes
 import hashlib
 from collections.abc import AsyncIterator
 
-from walrusmq.cli.copy.sides import Side, SideFailed
-from walrusmq.cli.copy.topics import TopicPair
-from walrusmq.client.consumer.isolation import READ_COMMITTED
-from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.cli.copy.sides import Log, SideFailed
 
 MAX_KEYS_BYTES = 256 << 20
 """The memory limit for keys.
@@ -26,21 +21,18 @@ Compaction may remove a key's record before we read it, in favour of a record be
 """
 
 
-async def deleted_keys(
-    source: Side, target: Side, topic: TopicPair, number: int, start: int = 0
-) -> AsyncIterator[list[bytes]]:
+async def deleted_keys(theirs: Log, ours: Log, start: int = 0) -> AsyncIterator[list[bytes]]:
     """Yield the keys that have a value on the target but no record on the source, in lists that fit in memory.
 
     The target's records before the offset ``start`` are left out.
     """
-    where = TopicPartition(topic.name, number)
     pending = [(1, 0)]
 
     while pending:
         parts, part = pending.pop()
         live: set[bytes] = set()
         size_bytes = 0
-        async for key, has_value in read_keys(target, where, topic.target_id, start):
+        async for key, has_value in read_keys(ours, start):
             if not has_value:
                 live.discard(key)
             elif key not in live and _hash_part(key, parts) == part:
@@ -54,7 +46,7 @@ async def deleted_keys(
                 size_bytes = sum(len(kept) + KEY_OVERHEAD_BYTES for kept in live)
 
         if live:
-            async for key, _ in read_keys(source, where, topic.source_id, 0):
+            async for key, _ in read_keys(theirs):
                 live.discard(key)
             yield sorted(live)
 
@@ -63,28 +55,16 @@ def _hash_part(key: bytes, parts: int) -> int:
     return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest()) % parts if parts > 1 else 0
 
 
-async def read_keys(
-    side: Side, where: TopicPartition, topic_id: bytes, position: int
-) -> AsyncIterator[tuple[bytes, bool]]:
+async def read_keys(log: Log, position: int = 0) -> AsyncIterator[tuple[bytes, bool]]:
     """The key of each record from an offset on, and whether it has a value."""
     catch_ups = 0
-    while catch_ups <= MAX_CATCH_UPS:
-        start = max(position, (await side.offsets([where], EARLIEST, READ_COMMITTED))[where])
-        end = (await side.offsets([where], LATEST, READ_COMMITTED))[where]
-        if start >= end:
-            return
-
+    while catch_ups <= MAX_CATCH_UPS and (position := await log.start(position)) < (end := await log.stable_end()):
         try:
-            async for header, batch in side.batches(where, topic_id, start, end, READ_COMMITTED):
-                if batch is not None:
-                    for record in side.records_in(where, batch):
-                        if record.key is not None and record.offset >= start:
-                            yield record.key, record.value is not None
-                position = header.last_offset + 1
-            position = max(position, end)
-            catch_ups = catch_ups + 1
-        except SideFailed as failure:  # retention may have overtaken the reader
-            if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
-                raise
-            if (await side.offsets([where], EARLIEST, READ_COMMITTED))[where] <= max(start, position):
-                raise
+            async for record in log.records(position, end):
+                position = record.offset + 1
+                if record.key is not None:
+                    yield record.key, record.value is not None
+            position = end
+            catch_ups += 1
+        except SideFailed as failure:
+            position = await log.start_after(failure, position)

@@ -9,17 +9,14 @@ import asyncio
 from collections.abc import AsyncIterator, Collection
 from functools import partial
 
+from walrusmq.cli.copy import settings
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import KEY_OVERHEAD_BYTES, MAX_KEYS_BYTES, read_keys
 from walrusmq.cli.copy.partitions import PartitionCopy
-from walrusmq.cli.copy.sides import TIMEOUT_MS, Side
-from walrusmq.cli.copy.states import TopicState
-from walrusmq.cli.copy.topics import RetentionPolicy, TopicPair
+from walrusmq.cli.copy.sides import TIMEOUT_MS, Log
+from walrusmq.cli.copy.waypoints import TopicKey
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import NO_HEADERS, Unsent, encode_batch, pack_headers
-from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.client.records import Record
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import MAX_SEQUENCE
@@ -34,47 +31,37 @@ MAX_REPAIRS = 10
 """How often newer records are written again, if still newer ones keep arriving just before them."""
 
 
-def first_missing(state: TopicState, partition: int, position: int) -> int:
-    """The source's offset of the first late record that isn't known to be appended."""
-    return state.late_ends.get(str(partition), [position])[0]
-
-
-async def count(side: Side, where: TopicPartition, topic_id: bytes, start: int, end: int) -> int:
+async def count(log: Log, start: int, end: int) -> int:
     """How many committed records a range of offsets has."""
     found = 0
-    start = max(start, (await side.offsets([where], EARLIEST, READ_COMMITTED))[where])
-
-    async for header, batch in side.batches(where, topic_id, start, end, READ_COMMITTED):
+    async for header, batch in log.batches(await log.start(start) if start < end else end, end):
         found += 0 if batch is None else header.record_count
         if found >= MAX_COUNTED:
             break
     return found
 
 
-async def append(job: Job, topic: TopicPair, copies: Collection[PartitionCopy]) -> None:
+async def append(job: Job, key: TopicKey, copies: Collection[PartitionCopy]) -> None:
     """Append the late records of these partitions. This run must hold the topic."""
-    key = topic.topic_key
     state = job.journal.state(key)
-    target_ends = await job.target.offsets([copy.where for copy in copies], LATEST, READ_UNCOMMITTED)
+    target_ends = await job.target.ends([copy.where for copy in copies])
     begun = {str(copy.where.partition): [copy.position, target_ends[copy.where]] for copy in copies} | state.late_ends
 
-    producer_id = await job.target.new_producer_id()
+    producer_id = await job.target.call(job.target.new_producer_id())
     await job.journal.update(key, late_producers=[*state.late_producers, producer_id], late_ends=begun)
 
     reached = dict(begun)
-    is_compacted = any([(await RetentionPolicy.of(side, topic.name)).is_compacted for side in (job.source, job.target)])
+    is_compacted = await settings.is_compacted(job, key[0])
 
     async def append_partition(copy: PartitionCopy) -> None:
-        where = copy.where
-        start, target_start = begun[str(where.partition)]
-        late = _LateRecords(job, topic, where, [*state.late_producers, producer_id])
-        await late.find(start, target_start)
+        late = _LateRecords(job, copy, [*state.late_producers, producer_id])
+        await late.find(*begun[str(copy.where.partition)])
         if late.start < late.end and is_compacted:
             async with job.comparing:
                 await late.append_by_keys(copy.target_end)
         elif late.start < late.end:
             await late.append_all()
-        reached[str(where.partition)] = [late.end, (await job.target.offsets([where], LATEST, READ_UNCOMMITTED))[where]]
+        reached[str(copy.where.partition)] = [late.end, await copy.ours.end()]
 
     await job.read_each(copies, append_partition)
     await job.journal.update(key, late_ends=reached)
@@ -83,12 +70,11 @@ async def append(job: Job, topic: TopicPair, copies: Collection[PartitionCopy]) 
 class _LateRecords:
     """Appends one partition's late records under the last of the ``producers``. The others are earlier runs'."""
 
-    def __init__(self, job: Job, topic: TopicPair, where: TopicPartition, producers: list[int]) -> None:
+    def __init__(self, job: Job, copy: PartitionCopy, producers: list[int]) -> None:
         self.start = self.end = 0
         """The source's offsets of the records that aren't known to be appended."""
         self._job = job
-        self._topic = topic
-        self._where = where
+        self._where, self._theirs, self._ours = copy.where, copy.theirs, copy.ours
         self._producers = producers
         self._sequence = 0
         self._target_start: int | None = None
@@ -103,20 +89,17 @@ class _LateRecords:
 
     async def find(self, start: int, target_start: int) -> None:
         """Find out which offsets the source still has."""
-        job, where = self._job, self._where
-        first = (await job.source.offsets([where], EARLIEST, READ_COMMITTED))[where]
-        if first > start:
-            gone = f"offsets {start} to {first - 1} of {where}"
-            job.progress.fail(f"the source has deleted {gone} before they were appended")
-        self._target_start = None if first > start else target_start
-        self.start = max(start, first)
-        self.end = max(self.start, (await job.source.offsets([where], LATEST, READ_COMMITTED))[where])
+        self.start = await self._theirs.start(start)
+        self.end = max(self.start, await self._theirs.stable_end())
+        if self.start == start:
+            self._target_start = target_start
+        else:
+            gone = f"offsets {start} to {self.start - 1} of {self._where}"
+            self._job.progress.fail(f"the source has deleted {gone} before they were appended")
 
     async def _batches(self) -> AsyncIterator[tuple[Codec, list[Record]]]:
-        source, where = self._job.source, self._where
-        async for header, batch in source.batches(where, self._topic.source_id, self.start, self.end, READ_COMMITTED):
-            records = () if batch is None else source.records_in(where, batch)
-            yield Codec(header.codec), [record for record in records if record.offset >= self.start]
+        async for header, batch in self._theirs.batches(self.start, self.end):
+            yield Codec(header.codec), [*self._theirs.records_in(batch, self.start, self.end)]
 
     async def _write(self, codec: Codec, records: Collection[Record]) -> None:
         job, where = self._job, self._where
@@ -127,19 +110,17 @@ class _LateRecords:
 
         if records:
             encoded = encode_batch(fields, codec, self._producers[-1], 0, self._sequence & MAX_SEQUENCE)
-            await job.journal.hold_lease(self._topic.topic_key)
+            await job.journal.hold_lease(self._ours.key[:2])
             await job.target.retried(f"writing to {where}", partial(job.target.produce, where, encoded))
             self._sequence += len(records)
             job.progress.records[where.topic] += len(records)
 
     async def append_all(self) -> None:
         """Append the records, but not as many as an interrupted run has appended."""
-        target, where = self._job.target, self._where
+        ours = self._ours.uncommitted
         arrived = 0
         if self._target_start is not None and len(self._producers) > 1:
-            start = max(self._target_start, (await target.offsets([where], EARLIEST, READ_UNCOMMITTED))[where])
-            end = (await target.offsets([where], LATEST, READ_UNCOMMITTED))[where]
-            async for header, _ in target.batches(where, self._topic.target_id, start, end, READ_UNCOMMITTED):
+            async for header, _ in ours.batches(await ours.start(self._target_start), await ours.end()):
                 arrived += header.last_offset_delta + 1 if header.producer_id in self._producers else 0
 
         async for codec, records in self._batches():
@@ -193,20 +174,20 @@ class _LateRecords:
 
     async def _read_target(self) -> None:
         """Read on to the target's end, once the transactions that are open now have ended."""
-        target, where = self._job.target, self._where
-        end = (await target.offsets([where], LATEST, READ_UNCOMMITTED))[where]
+        ours = self._ours
+        end = await ours.end()
         deadline_s = clocks.steady_s() + TIMEOUT_MS / 1000
-        while (await target.offsets([where], LATEST, READ_COMMITTED))[where] < end:
+        while await ours.stable_end() < end:
             if clocks.steady_s() > deadline_s:
-                raise Failed(f"{where} on the target has an open transaction: run this again when it has ended")
+                raise Failed(f"{ours.where} on the target has an open transaction: run this again when it has ended")
             await asyncio.sleep(POLL_S)
 
-        start = max(self._read_to, (await target.offsets([where], EARLIEST, READ_COMMITTED))[where])
+        start = await ours.start(self._read_to)
         self._unread_offsets += end - self._read_to
-        async for header, batch in target.batches(where, self._topic.target_id, start, end, READ_COMMITTED):
+        async for header, batch in ours.batches(start, end):
             self._unread_offsets -= header.record_count
-            for record in () if batch is None else target.records_in(where, batch):
-                if record.offset >= start and record.key in self._newer:
+            for record in ours.records_in(batch, start, end):
+                if record.key in self._newer:
                     self._note(record, is_late=header.producer_id in self._producers)
         self._read_to = end
 
@@ -228,11 +209,10 @@ class _LateRecords:
         With `LogAppendTime` the target has given it another timestamp, so that begins again too.
         """
         if (last := self._last_arrived) is not None:
-            async for _, records in self._batches():
-                for record in records:
-                    if _are_alike(record, last) and record.timestamp == last.timestamp:
-                        self.start = record.offset + 1
-                        return
+            async for record in self._theirs.records(self.start, self.end):
+                if _are_alike(record, last) and record.timestamp == last.timestamp:
+                    self.start = record.offset + 1
+                    return
 
     async def _find_doubtful(self, written_ms: dict[bytes | None, int]) -> set[bytes | None]:
         """The keys that the target lacks, and whose late records are old enough for a newer tombstone to be gone."""
@@ -240,10 +220,10 @@ class _LateRecords:
         kept_ms = int((await job.target.configs(where.topic))["delete.retention.ms"].value or 0)
         doubtful = {key for key, at_ms in written_ms.items() if at_ms < clocks.wall_ms() - kept_ms}
         if doubtful:
-            async for key, _ in read_keys(job.target, where, self._topic.target_id, 0):
+            async for key, _ in read_keys(self._ours):
                 doubtful.discard(key)
 
-        if doubtful and not job.options.allows_differences:
+        if doubtful and not job.options.allow_differences:
             raise Failed(
                 f"{where} on the target may have deleted {counted(len(doubtful), 'key')} of its late records, and "
                 "removed the tombstones since. --allow-differences appends only the other keys' records"

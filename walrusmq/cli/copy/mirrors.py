@@ -1,11 +1,10 @@
 """Makes a topic of the target a mirror, says when it was last fed, and opens it again. See ``protocol/mirrors``."""
 
 import time
-from collections.abc import Iterable
 
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.settings import try_to_alter
-from walrusmq.cli.copy.sides import SideFailed
+from walrusmq.cli.copy.sides import Side, tolerating
 from walrusmq.cli.copy.waypoints import TopicKey
 from walrusmq.protocol import mirrors
 from walrusmq.protocol.error_codes import ErrorCode
@@ -26,17 +25,14 @@ async def mirror_of(job: Job, name: str) -> Mirror | None:
 
 async def find(job: Job, name: str) -> Mirror | None:
     """Like `mirror_of`, for any topic of the target. One that this user may not configure is nothing to the copy."""
-    try:
+    with tolerating(ErrorCode.TOPIC_AUTHORIZATION_FAILED):
         return await mirror_of(job, name)
-    except SideFailed as failure:
-        if failure.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise
-        return None
+    return None
 
 
-def is_of(mirror: Mirror, addresses: Iterable[str]) -> bool:
+def is_of(mirror: Mirror, source: Side) -> bool:
     """A source that is down, or has lost its disks, can only be known by its addresses."""
-    return not set(addresses).isdisjoint(mirror.source.split(","))
+    return not set(source.servers).isdisjoint(mirror.source.split(","))
 
 
 async def find_dropped(job: Job, name: str) -> str:
@@ -73,11 +69,11 @@ async def close(job: Job, topic: TopicKey) -> bool:
 async def report_feeding(job: Job, topic: TopicKey, fed_ms: int, lag: int) -> None:
     """Tell the target how a mirror is doing."""
     await job.journal.hold_lease(topic)
-    await job.target.call(job.target.alter_configs(topic[0], {mirrors.FED_MS: str(fed_ms), mirrors.LAG: str(lag)}))
+    await job.target.alter_configs(topic[0], {mirrors.FED_MS: str(fed_ms), mirrors.LAG: str(lag)})
 
 
 async def open_to_producers(job: Job, name: str) -> None:
     """End a mirror, if the topic is one."""
     if await mirror_of(job, name):
         async with job.changing:
-            await job.target.call(job.target.alter_configs(name, dict.fromkeys(mirrors.CONFIGS)))
+            await job.target.alter_configs(name, dict.fromkeys(mirrors.CONFIGS))

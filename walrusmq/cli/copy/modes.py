@@ -5,17 +5,12 @@ from collections.abc import Collection, Mapping
 from enum import Enum, auto
 
 from walrusmq.cli.copy.job import Job
-from walrusmq.cli.copy.sides import Side
+from walrusmq.cli.copy.sides import Log, Side, tolerating
 from walrusmq.cli.copy.waypoints import Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
-from walrusmq.client.admin.offset_queries import find_gaps
-from walrusmq.client.consumer.isolation import READ_COMMITTED
-from walrusmq.client.errors import ConnectError, check
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.lookups import LATEST
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 FIRST_RELEASE = (0, 13)
 """The first release whose nodes take placed batches."""
@@ -47,24 +42,15 @@ class Mode(Enum):
 
 async def why_not_placed(target: Side) -> str:
     """Why some node of the target may not take placed batches. Empty if all do."""
-    other_broker = "only WalrusMQ can skip offsets, and the target is another broker, such as Kafka"
-    with target.blamed():
-        try:
-            cluster = await target.ask(DescribeClusterRequest(include_details=True), version=0)
-        except ConnectError as error:
-            if error.reason != ConnectError.VERSION:
-                raise
-            return other_broker
+    with tolerating(ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+        versions = await target.call(target.node_versions())
+        for node_id, version in versions.items():
+            if tuple(map(int, re.findall("[0-9]+", version)[:2])) < FIRST_RELEASE:
+                needed = ".".join(map(str, FIRST_RELEASE))
+                return f"node {node_id} of the target has {version or 'an unknown version'}, and needs {needed}"
+        return "" if versions else "only WalrusMQ can skip offsets, and the target is another broker, such as Kafka"
 
-        if cluster.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            return "to keep them, your user needs the right Describe on the target's cluster"
-        check(cluster.error_code, "describing the cluster", cluster.error_message)
-
-    for node in cluster.details:
-        if tuple(map(int, re.findall("[0-9]+", node.version)[:2])) < FIRST_RELEASE:
-            needed = ".".join(map(str, FIRST_RELEASE))
-            return f"node {node.node_id} of the target has {node.version or 'an unknown version'}, and needs {needed}"
-    return "" if cluster.details else other_broker
+    return "to keep them, your user needs the right Describe on the target's cluster"
 
 
 async def choose(job: Job, topic: TopicDescription, beginnings: Beginnings, skipped: Collection[int] | None) -> Mode:
@@ -80,22 +66,21 @@ async def choose(job: Job, topic: TopicDescription, beginnings: Beginnings, skip
     if not obstacle:
         return Mode.PLACED
 
-    ends = await job.source.offsets(beginnings, LATEST, READ_COMMITTED)
+    ends = await job.source.stable_ends(beginnings)
 
     async def check_partition(where: TopicPartition) -> None:
         start, target_end = beginnings[where]
-        if start != target_end or not await _is_dense(job.source, where, topic, start, ends[where], skipped or ()):
+        log = Log(job.source, where, topic.topic_id)
+        if start != target_end or not await _is_dense(log, start, ends[where], skipped or ()):
             raise Failed(f"the records of {where} would get other offsets: {obstacle}. {RENUMBER}")
 
     await job.read_each(beginnings, check_partition)
     return Mode.EXACT
 
 
-async def _is_dense(
-    source: Side, where: TopicPartition, topic: TopicDescription, start: int, end: int, skipped: Collection[int]
-) -> bool:
+async def _is_dense(log: Log, start: int, end: int, skipped: Collection[int]) -> bool:
     """Whether each of these offsets has a record that is copied. This reads up to the first that hasn't."""
-    async for header, batch in source.batches(where, topic.topic_id, start, end, READ_COMMITTED):
+    async for header, batch in log.batches(start, end):
         is_full = header.record_count == header.last_offset_delta + 1
         if batch is None or header.base_offset > start or not is_full or header.producer_id in skipped:
             return False
@@ -105,9 +90,9 @@ async def _is_dense(
 
 async def find_obstacle(source: Side, beginnings: Beginnings) -> str:
     """Why placed batches can't give these partitions' records their offsets. Empty if they can."""
-    ends = await source.offsets(beginnings, LATEST, READ_COMMITTED)
+    ends = await source.stable_ends(beginnings)
     far = {where.topic for where, (_, target_end) in beginnings.items() if ends[where] - target_end > MAX_GAP}
-    gaps = await source.call(find_gaps(source, far))
+    gaps = await source.gaps(far)
 
     for where, (start, target_end) in beginnings.items():
         if target_end > start:

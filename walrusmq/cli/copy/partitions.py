@@ -12,31 +12,25 @@ under its own waypoint, and while it holds the journal's lease.
 from collections.abc import Collection
 from dataclasses import replace
 from itertools import batched
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from walrusmq.cli.copy.chains import Chain
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import deleted_keys
 from walrusmq.cli.copy.modes import RENUMBER
-from walrusmq.cli.copy.sides import SideFailed
-from walrusmq.cli.copy.waypoints import Key, Waypoint
+from walrusmq.cli.copy.sides import Log, SideFailed
+from walrusmq.cli.copy.waypoints import Waypoint
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.admin.offset_queries import find_gaps
-from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.backoff import RequestBackoff
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST
+from walrusmq.client.raw_batches import RequestBackoff
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import MAX_SEQUENCE, BatchHeader
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
-
-if TYPE_CHECKING:
-    from walrusmq.cli.copy.topics import TopicPair
 
 MAX_BATCH_BYTES = 512 << 10
 """The size limit of a batch before compression. A batch that the target rejects as too large is split in half."""
@@ -74,7 +68,7 @@ class InUse(Failed):
 
 
 class Seam(NamedTuple):
-    """The last record that was copied before a source offset. See ``seams``."""
+    """The last record that was copied before a source offset. See ``comparison``."""
 
     position: int
     offset: int
@@ -95,18 +89,18 @@ def spoilt(where: TopicPartition) -> Diverged:
 class PartitionCopy:
     """Copies one partition. No batch is sent before the journal has a waypoint that plans its records."""
 
-    def __init__(self, job: Job, topic: TopicPair, number: int, skipped: Collection[int] = ()) -> None:
+    def __init__(self, job: Job, theirs: Log, ours: Log, skipped: Collection[int] = ()) -> None:
         """The batches of the producers in ``skipped`` aren't copied."""
-        self.where = TopicPartition(topic.name, number)
-        self.key: Key = topic.key(number)
+        self.where = theirs.where
+        self.theirs = theirs
+        self.ours = ours
         self.skipped = skipped
         self.seam: Seam | None = None
-        self._topic = topic
-        self._source = job.source
+        self._job = job
+        self._key = ours.key
         self._target = job.target
         self._journal = job.journal
         self._progress = job.progress
-        self._options = job.options
         self._reached = 0
         self._read_to = 0
         self._bytes_since_waypoint = 0
@@ -118,7 +112,7 @@ class PartitionCopy:
     @property
     def chain(self) -> Chain:
         """Its waypoints."""
-        return self._journal.chains[self.key]
+        return self._journal.chains[self._key]
 
     @property
     def _waypoint(self) -> Waypoint:
@@ -188,21 +182,16 @@ class PartitionCopy:
 
     async def copy_to(self, end: int) -> None:
         """Copy the committed records before a source offset."""
-        while (position := self.position) < end:
+        while self.position < end:
             try:
-                await self._copy(position, end)
+                await self._copy(self.position, end)
             except SideFailed as failure:
-                if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
-                    raise
-                start = (await self._source.offsets([self.where], EARLIEST, READ_COMMITTED))[self.where]
-                if start <= self.position:
-                    raise
-                await self._skip_to(start)
+                await self._skip_to(await self.theirs.start_after(failure, self.position))
 
     async def _renumber(self) -> None:
         """Call this before the next record gets another offset. Raises Failed if it mustn't."""
         while self._waypoint.is_exact:
-            if not self._options.renumbers:
+            if not self._job.options.renumbers:
                 raise Failed(f"the records of {self.where} would get other offsets from {self.position} on. {RENUMBER}")
             await self._add_waypoint([], source_offset=self.position, is_exact=False)
 
@@ -214,18 +203,15 @@ class PartitionCopy:
         expected = start
         last = None
 
-        async for header, batch in self._source.batches(self.where, self._topic.source_id, start, end, READ_COMMITTED):
+        async for header, batch in self.theirs.batches(start, end):
             lacks_records = batch is not None and header.record_count <= header.last_offset - header.base_offset
             self._has_missed_offsets |= header.base_offset > expected or lacks_records or not header.has_records
             expected = header.last_offset + 1
-            if batch is None or header.producer_id in self.skipped:
+            if header.producer_id in self.skipped:
                 continue
 
-            for record in self._source.records_in(self.where, batch):
+            for record in self.theirs.records_in(batch, start, end):
                 _, _, offset, timestamp, key, value, headers = record
-                if not start <= offset < end:
-                    continue
-
                 last = record
                 packed = pack_headers(headers) if headers else NO_HEADERS
                 record_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(packed)
@@ -252,16 +238,19 @@ class PartitionCopy:
         """Write a tombstone for each key that the source has deleted, but that still has a value on the target."""
         deleted = 0
         if is_compacted:
-            async for keys in deleted_keys(self._source, self._target, self._topic, self.where.partition):
+            async for keys in deleted_keys(self.theirs, self.ours):
                 await self._delete(keys)
                 deleted += len(keys)
-        if deleted:
-            self._progress.notify(
-                f"{self.where}: deleted {counted(deleted, 'key')} whose tombstones the source has removed"
-            )
+        self._report_deleted(deleted)
+
         while self._waypoint.has_unchecked_keys or self._waypoint.is_repair:
             await self._add_waypoint([], source_offset=self.position, has_unchecked_keys=False)
         self._has_missed_offsets = False
+
+    def _report_deleted(self, keys: int) -> None:
+        if keys:
+            line = f"{self.where}: deleted {counted(keys, 'key')} whose tombstones the source has removed"
+            self._progress.notify(line)
 
     async def _delete(self, keys: list[bytes]) -> None:
         """Write tombstones.
@@ -298,17 +287,11 @@ class PartitionCopy:
         A delayed batch of the previous run may have been stored instead. Its records differ if the source has been
         compacted after that run.
         """
-        start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
         end = min(first + len(records) // FIELDS, self.target_end)
-
-        async for _, batch in self._target.batches(self.where, self._topic.target_id, start, end, READ_UNCOMMITTED):
-            if batch is None:
-                continue
-
-            for record in self._target.records_in(self.where, batch):
-                at = (record.offset - first) * FIELDS
-                if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
-                    raise spoilt(self.where)
+        async for record in self.ours.uncommitted.records(await self.ours.start(first), end):
+            at = (record.offset - first) * FIELDS
+            if records[at + 1 : at + 3] != [record.key, record.value]:
+                raise spoilt(self.where)
 
     async def _write_rest(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         backoff = self._target.backoff()
@@ -366,20 +349,22 @@ class PartitionCopy:
             await self._add_waypoint(offsets)
             self._bytes_since_waypoint = 0
 
-        batch = encode_batch(
-            records, codec, self._waypoint.producer_id, 0, self._waypoint.sequence_after(self._written)
-        )
-        self._bytes_since_waypoint += len(batch)
-
-        await self._target.connect(self.where)
-        await self._journal.hold_lease(self._topic.topic_key)
-        if await self._target.produce(self.where, batch) != self.target_end:
+        waypoint = self._waypoint
+        batch = encode_batch(records, codec, waypoint.producer_id, 0, waypoint.sequence_after(self._written))
+        if await self._produce(batch) != self.target_end:
             return False
 
         self._reached = self.target_end + len(offsets)
         if not self._is_repairing:
             self._progress.add(self.where, len(offsets), offsets[-1] + 1)
         return True
+
+    async def _produce(self, batch: bytearray) -> int:
+        """Send a batch under the lease, and return its offset. Raises a ClientError."""
+        self._bytes_since_waypoint += len(batch)
+        await self._target.connect(self.where)
+        await self._journal.hold_lease(self._key[:2])
+        return await self._target.produce(self.where, batch)
 
     async def finish(self) -> None:
         """Store a final waypoint that plans no records, so that the next run has nothing to check."""
@@ -395,25 +380,24 @@ class PartitionCopy:
 
     async def check_target(self) -> None:
         """Find out how many records have arrived. Raises InUse, or Broken if the target has lost some."""
-        start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
-        end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
+        start = await self.ours.start()
+        end = await self.ours.end()
 
         # Read the waypoints after the offsets: a waypoint is written before its batches, so none is missed.
         await self._journal.catch_up()
         if end < self.target_end:
             raise self.lost(end)
+        await self._find_arrivals(max(start, self.target_end), end)
 
-        unseen = max(start, self.target_end)
-        async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
+    async def _find_arrivals(self, start: int, end: int) -> None:
+        async for header, _ in self.ours.uncommitted.batches(start, end):
             if header.producer_id == self._waypoint.producer_id:
                 await self._count(header)
             elif header.has_records:
                 raise self._foreign(header.base_offset)
 
-        if (
-            end - self._waypoint.target_offset <= self._waypoint.room
-        ):  # retention or compaction has removed the last batches
-            self._reached = end
+        if end - self._waypoint.target_offset <= self._waypoint.room:
+            self._reached = end  # retention or compaction has removed the last batches
         else:
             await self._jump_to(end, None)
 
@@ -428,15 +412,14 @@ class PartitionCopy:
 
         ``index`` is the next record's position in the current waypoint's plan, or None if that is unknown.
         """
-        gaps = (await self._target.call(find_gaps(self._target, [self.where.topic]))).get(self.where)
-        gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
+        gap_start = next((first for first, after in await self.ours.gaps() if first < offset <= after), None)
         if gap_start is None or gap_start - self._waypoint.target_offset > self._waypoint.room:
             raise self._foreign(self.target_end)
         if gap_start < self.target_end:
             raise self.lost(gap_start)
         if index not in (None, gap_start - self._waypoint.target_offset):
             raise self.lost(-1)
-        if self._options.only_checks:
+        if self._job.options.only_checks:
             raise Failed(f"the offsets of {self.where} have jumped on the target, and the copy hasn't run since")
 
         self._reached = gap_start

@@ -3,25 +3,21 @@
 import asyncio
 import signal
 from contextlib import AsyncExitStack
-from typing import NamedTuple
 
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.connecting.bootstrap import is_named, named_cluster
+from walrusmq.cli.connecting.bootstrap import named_cluster
 from walrusmq.cli.connecting.registries import side_registry
-from walrusmq.cli.copy import failover, registries
-from walrusmq.cli.copy.access import Access
 from walrusmq.cli.copy.check import check
+from walrusmq.cli.copy.failover import fail_over
 from walrusmq.cli.copy.following import Following
 from walrusmq.cli.copy.job import Job, Options
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, RegistrySide, SchemaCopy, SourceRegistry
-from walrusmq.cli.copy.selection import ALL, Selection
-from walrusmq.cli.copy.sides import Side, SideFailed, with_flags_of
+from walrusmq.cli.copy.sides import Side, Unavailable, with_flags_of
 from walrusmq.cli.copy.transfer import Transfer
 from walrusmq.cli.parsing.commands import Failed, can_ask, confirm, show_result
-from walrusmq.client.admin.admin import CLUSTER_DEFAULT
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.work.tasks import shielded
 
@@ -29,108 +25,58 @@ RECONNECT_S = 1.0
 """The pause before --follow starts again, if a cluster is down."""
 
 
-class Wishes(NamedTuple):
-    """The command's options."""
-
-    topics: tuple[str, ...]
-    is_all: bool
-    exclude: tuple[str, ...]
-    follow: bool
-    check: bool
-    verify: bool
-    promote: bool
-    failover: bool
-    yes: bool
-    append_late: bool
-    renumber: bool
-    keep_offsets: bool
-    group: tuple[str, ...]
-    no_groups: bool
-    acls: bool
-    replicas: int | None
-    from_registry: str | None
-    to_registry: str | None
-    no_schemas: bool
-    allow_differences: bool
-    as_json: bool
-
-    @property
-    def only_groups(self) -> bool:
-        """Whether --check is about some groups, in whichever topics."""
-        return self.check and bool(self.group) and not (self.topics or self.is_all)
-
-    @property
-    def options(self) -> Options:
-        """Those that many parts need."""
-        return Options(
-            replicas=self.replicas or CLUSTER_DEFAULT,
-            follows=self.follow,
-            promotes=self.promote,
-            fails_over=self.failover,
-            renumbers=self.renumber or self.only_groups,
-            insists_on_offsets=self.keep_offsets,
-            appends_late=self.append_late,
-            only_checks=self.check or self.verify,
-            verifies=self.verify,
-            allows_differences=self.allow_differences,
-        )
-
-
-async def run(wishes: Wishes) -> int:
+async def run(options: Options) -> int:
     """Returns the exit code."""
-    if (
-        wishes.from_registry
-        and wishes.to_registry
-        and not (wishes.topics or wishes.is_all or wishes.follow or wishes.failover or wishes.group)
-    ):
-        return await _copy_only_schemas(wishes, wishes.from_registry, wishes.to_registry)
+    is_about_clusters = options.topics or options.is_all or options.follow or options.failover or options.group
+    if options.from_registry and options.to_registry and not is_about_clusters:
+        return await _copy_only_schemas(options, options.from_registry, options.to_registry)
 
-    if wishes.from_registry and SCHEMAS_TOPIC in wishes.topics:
+    if options.from_registry and SCHEMAS_TOPIC in options.topics:
         raise click.UsageError(f"copy either the topic {SCHEMAS_TOPIC} or --from-registry, not both")
-    if wishes.topics and wishes.is_all:
+    if options.topics and options.is_all:
         raise click.UsageError("--all takes no topics")
-    if not (wishes.topics or wishes.is_all or wishes.only_groups):
+    if not (options.topics or options.is_all or options.only_groups):
         raise click.UsageError("name the topics to copy, or add --all")
 
     progress = CopyProgress()
     try:
-        while (is_good := await _try_to_run(wishes, progress)) is None:
+        while (is_good := await _try_to_run(options, progress)) is None:
             continue
     except asyncio.CancelledError:
-        if not (wishes.options.only_checks or wishes.failover):
+        if not (options.only_checks or options.failover):
             progress.say(f"interrupted after {counted(progress.records.total(), 'record')}. Run it again to go on")
         raise
     return 0 if is_good else FAILED
 
 
-async def _try_to_run(wishes: Wishes, progress: CopyProgress) -> bool | None:
+async def _try_to_run(options: Options, progress: CopyProgress) -> bool | None:
     """Returns whether all went well, or None if --follow has found a cluster down at its start."""
-    job = Job(_side("source", "from", "to"), _side("target", "to", "from"), wishes.options, progress)
-    selection = Selection(wishes.topics or [ALL], wishes.exclude)
+    job = Job(_side("source", "from", "to"), _side("target", "to", "from"), options, progress)
 
     async with AsyncExitStack() as stack:
         stack.push_async_callback(job.target.close)
         stack.push_async_callback(job.source.close)
         try:
             await job.target.open()
-            if wishes.failover:
-                return await _fail_over(job, selection, wishes)
+            if options.failover:
+                return await fail_over(job)
 
-            transfer = await _connect(job, selection, wishes)
-            if job.options.only_checks:
-                return await check(transfer, only_groups=wishes.only_groups, as_json=wishes.as_json)
+            await job.source.open()
+            transfer = Transfer(job)
+            if options.only_checks:
+                return await check(transfer)
             await transfer.start()
-        except SideFailed as failure:
-            if not (wishes.follow and failure.error.is_retriable):
+        except Unavailable as failure:
+            if not options.follow:
                 raise
             progress.state("start", failure.side.name, f"{failure.message}. Trying again")
             await asyncio.sleep(RECONNECT_S)
             return None
 
-        if wishes.follow:
+        if options.follow:
             await _follow(transfer)
         is_good = await transfer.finish()
-        _show_result(transfer, as_json=wishes.as_json)
+        _show_result(transfer)
         return is_good
 
 
@@ -143,56 +89,18 @@ def _side(name: str, option: str, other: str) -> Side:
         raise error_class(message) from None
 
 
-async def _copy_only_schemas(wishes: Wishes, source_urls: str, target_urls: str) -> int:
+async def _copy_only_schemas(options: Options, source_urls: str, target_urls: str) -> int:
     source = SourceRegistry(side_registry("from", source_urls))
     schemas = SchemaCopy(source, RegistrySide("target", side_registry("to", target_urls)), is_whole=True)
-    if not wishes.options.only_checks:
+    if not options.only_checks:
         await source.look()
         await schemas.run({})
 
     progress = CopyProgress()
     await source.look()
     await schemas.compare({}, progress)
-    show_result(wishes.as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
-    return FAILED if progress.differences and not wishes.allow_differences else 0
-
-
-async def _fail_over(job: Job, selection: Selection, wishes: Wishes) -> bool:
-    addresses = [*job.source.servers] if is_named("from") else []
-    promoted = await failover.fail_over(job, selection, addresses, is_confirmed=wishes.yes)
-
-    result = {"promoted": promoted, "notes": list(job.progress.notes)}
-    show_result(wishes.as_json, result, f"promoted {', '.join(promoted)}" if promoted else "all were promoted before")
-    return not job.progress.differences or wishes.allow_differences
-
-
-async def _connect(job: Job, selection: Selection, wishes: Wishes) -> Transfer:
-    await job.source.open()
-    schemas = None if wishes.no_schemas or wishes.only_groups else await _find_schemas(job, wishes)
-    if schemas and schemas.copy:
-        selection.excluded.append(SCHEMAS_TOPIC)
-
-    groups = () if wishes.no_groups else set(wishes.group) or None
-    return Transfer(job, selection, groups, schemas, Access(job, is_copied=wishes.acls))
-
-
-async def _find_schemas(job: Job, wishes: Wishes) -> registries.Schemas:
-    source = await registries.find(job.source, wishes.from_registry)
-    target = await registries.find(job.target, wishes.to_registry)
-    if wishes.from_registry and target is None:
-        raise click.UsageError("the target names no schema registry: add --to-registry")
-    if wishes.to_registry and source is None:
-        raise click.UsageError("the source names no schema registry: add --from-registry")
-
-    is_matched = source is None and Selection(wishes.topics or [ALL], wishes.exclude).matches(SCHEMAS_TOPIC)
-    takes_topic = is_matched or SCHEMAS_TOPIC in wishes.topics
-    if target is not None and takes_topic and await job.source.topics(SCHEMAS_TOPIC, hidden_is_missing=True):
-        raise Failed(
-            f"the target's registry uses {SCHEMAS_TOPIC} itself: copy the source's with --from-registry instead"
-        )
-
-    is_asked = bool(wishes.from_registry or wishes.to_registry)
-    return registries.Schemas(job, source, target, is_asked=is_asked, is_whole=wishes.is_all)
+    show_result(options.as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
+    return FAILED if progress.differences and not options.allow_differences else 0
 
 
 async def _follow(transfer: Transfer) -> None:
@@ -231,10 +139,11 @@ def _wants_promotion(transfer: Transfer) -> bool:
     return True
 
 
-def _show_result(transfer: Transfer, *, as_json: bool) -> None:
+def _show_result(transfer: Transfer) -> None:
+    as_json = transfer.job.options.as_json
     progress = transfer.job.progress
     reports = transfer.groups.reports
-    schemas = transfer.schemas.copy if transfer.schemas and transfer.schemas.is_needed else None
+    schemas = transfer.schemas.copy if transfer.schemas.is_needed else None
 
     result = {
         "records": {name: progress.records[name] for name in sorted(transfer.topics)},

@@ -5,27 +5,25 @@ from collections.abc import Awaitable, Sequence
 from fnmatch import fnmatchcase
 
 from walrusmq.cli.copy import journal
-from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.sides import Refused, Side
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 ALL = "*"
 PROVIDERS = "__"
 """A provider's own topics begin with this, such as MSK's canary. A pattern takes them only if it begins so too."""
-DESCRIBE_BIT = 1 << 8
 REFUSALS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.GROUP_AUTHORIZATION_FAILED})
 
 
 class Selection:
-    """Names, and patterns with ``*`` and ``?``. No topic's name has those characters."""
+    """Names, and patterns with ``*`` and ``?``. No topic's name has those characters. No words mean all topics."""
 
     def __init__(self, words: Sequence[str], excluded: Sequence[str]) -> None:
+        self._words = words = words or [ALL]
         self.patterns = [word for word in words if "*" in word or "?" in word]
         self.excluded = [*excluded]
         self.is_all = ALL in words
-        self._words = words
 
     @property
     def names(self) -> list[str]:
@@ -58,18 +56,13 @@ class Selection:
 
 async def may_miss_groups(side: Side) -> bool:
     """A listing has all groups if the user may describe any group, or the cluster."""
-    if not await _is_refused(side.commits(secrets.token_hex(8), is_stable=False)):
-        return False
-
-    cluster = await side.call(side.ask(DescribeClusterRequest(include_cluster_authorized_operations=True), version=0))
-    return not cluster.cluster_authorized_operations & DESCRIBE_BIT
+    is_refused = await _is_refused(side.call(side.commits(secrets.token_hex(8), is_stable=False)))
+    return is_refused and not await side.call(side.may_describe_cluster())
 
 
 async def _is_refused(request: Awaitable[object]) -> bool:
     try:
         await request
-    except SideFailed as failure:
-        if failure.error.is_retriable:
-            raise
+    except Refused as failure:
         return failure.code in REFUSALS
     return False

@@ -1,15 +1,17 @@
 """Carries a topic's settings to the target, and compares them."""
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
 
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.sides import Side, SideFailed
-from walrusmq.cli.copy.topics import RetentionPolicy
 from walrusmq.cli.copy.waypoints import TopicKey
 from walrusmq.client.admin.descriptions import Config
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol import mirrors
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.timing import clocks
 
 INHERITED = frozenset(
     {
@@ -39,6 +41,53 @@ SPREAD_S = 1.0
 """Kafka's brokers learn of a changed setting a moment after it is confirmed."""
 
 type Configs = Mapping[str, Config]
+
+
+class RetentionPolicy(NamedTuple):
+    """A topic's retention policy. -1 means no limit."""
+
+    is_compacted: bool
+    retention_ms: int
+    retention_bytes: int
+
+    @classmethod
+    def of(cls, configs: Configs) -> RetentionPolicy:
+        """The policy that a topic's settings give."""
+        values = {setting: config.value for setting, config in configs.items()}
+        policy = values.get("cleanup.policy") or ""
+
+        is_compacted = "compact" in policy
+        if "delete" not in policy:
+            return cls(is_compacted, retention_ms=-1, retention_bytes=-1)
+        return cls(
+            is_compacted,
+            retention_ms=int(values.get("retention.ms") or -1),
+            retention_bytes=int(values.get("retention.bytes") or -1),
+        )
+
+    def expires_before(self, other: RetentionPolicy) -> bool:
+        """Whether this policy may delete a record that the policy ``other`` keeps."""
+        by_time = _is_stricter(self.retention_ms, other.retention_ms)
+        by_size = _is_stricter(self.retention_bytes, other.retention_bytes)
+        return by_time or by_size
+
+    async def first_unexpired(self, side: Side, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
+        """Where the records begin that aren't yet old enough to be deleted."""
+        if self.retention_ms < 0:
+            return await side.starts(partitions)
+        return await side.call(side.offsets_at(partitions, max(0, clocks.wall_ms() - self.retention_ms)))
+
+
+def _is_stricter(limit: int, other: int) -> bool:
+    """Compare two retention limits. A negative one means no limit."""
+    if limit < 0:
+        return False
+    return other < 0 or limit < other
+
+
+async def is_compacted(job: Job, name: str) -> bool:
+    """Whether either side compacts a topic."""
+    return any([RetentionPolicy.of(await side.configs(name)).is_compacted for side in (job.source, job.target)])
 
 
 def carried(theirs: Configs) -> dict[str, str]:
@@ -96,7 +145,7 @@ async def _alter_each(job: Job, name: str, changes: Mapping[str, str | None]) ->
 async def try_to_alter(target: Side, name: str, settings: Mapping[str, str | None]) -> str | None:
     """Change settings. Returns why the target refuses them, if it does."""
     try:
-        await target.call(target.alter_configs(name, settings))
+        await target.alter_configs(name, settings)
     except SideFailed as failure:
         if failure.code not in REFUSALS:
             raise
@@ -114,7 +163,7 @@ async def admit_old_records(job: Job, name: str) -> None:
     """Make the target keep the timestamps of the records that are about to be written."""
     if changes := _differing(FOR_OLD_RECORDS, await job.target.configs(name)):
         async with job.changing:
-            await job.target.call(job.target.alter_configs(name, changes))
+            await job.target.alter_configs(name, changes)
         await asyncio.sleep(SPREAD_S)
 
 
@@ -125,8 +174,8 @@ async def restore_timestamps(job: Job, name: str, theirs: Mapping[str, str]) -> 
 
 def find_losses(name: str, theirs: Configs, ours: Configs) -> Iterator[str]:
     """The settings with which the target keeps less than the source."""
-    their_policy = RetentionPolicy.in_configs(theirs)
-    our_policy = RetentionPolicy.in_configs(ours)
+    their_policy = RetentionPolicy.of(theirs)
+    our_policy = RetentionPolicy.of(ours)
     lower = []
 
     if our_policy.is_compacted and not their_policy.is_compacted:

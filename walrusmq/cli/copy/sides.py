@@ -3,53 +3,39 @@
 import asyncio
 import contextlib
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
-from functools import partial
-from typing import Any
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterable,
+    Iterator,
+)
+from functools import wraps
+from typing import Any, NamedTuple
 
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS, options_to_reach_named
-from walrusmq.cli.copy.merged import Merged
+from walrusmq.cli.copy.waypoints import Key
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.admin.admin import Admin
-from walrusmq.client.admin.descriptions import Config, TopicDescription, described_topic
-from walrusmq.client.configs import TOPIC, configs_of
-from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES
-from walrusmq.client.consumer.fetcher import FETCH
-from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED, Aborts
-from walrusmq.client.consumer.positions import PARTITION_BYTES, whole_batches
-from walrusmq.client.decoding import decode_records
-from walrusmq.client.encoding import MAX_UNPACKED_BYTES
-from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
-from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.admin.descriptions import TopicDescription
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.servers import Servers
-from walrusmq.client.offsets.committed import Commit, fetch_some_committed, send_commit
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_offsets, find_some_offsets
-from walrusmq.client.records import Record
-from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
-from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
-from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest
-from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from walrusmq.client.raw_batches import RawClient
+from walrusmq.client.records import IsolationLevel, Record
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.gaps import Gaps
 from walrusmq.protocol.mirrors import COPY_CLIENT_ID
-from walrusmq.protocol.records.header import BatchHeader, parse_header
-from walrusmq.protocol.records.record_bytes import unpack
+from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.runtime.text.shell_commands import aim
-from walrusmq.runtime.timing.time_slicer import batches as in_parts
 
 MAX_AT_ONCE = 8
 """How many partitions, topics or groups are handled at a time. A partition holds a response and a batch in memory."""
 TIMEOUT_MS = 30_000
 """How long a request is retried. That outlasts a failover."""
-FETCH_WAIT_MS = 500
-"""The wait of a fetch. The records exist already, but may have to come from another node or an object store."""
-CONFIGS_AT_ONCE = 200
-FEW_OFFSETS = 4
-"""So few offsets are fetched a batch at a time. A full fetch would bring many records behind them."""
 
 _FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
 
@@ -66,17 +52,50 @@ class SideFailed(Failed):
         self.code = error.code if isinstance(error, BrokerError) else None
 
 
+class Unavailable(SideFailed):
+    """A retry may succeed."""
+
+
+class Refused(SideFailed):
+    """A retry would fail too."""
+
+
 def with_flags_of(option: str, message: str) -> str:
     """Turn advice about ``--user`` into advice about ``--from-user``."""
     return _FLAGS.sub(f"--{option}-", message)
 
 
-class Side(Admin):
-    """The source or the target.
+@contextlib.contextmanager
+def tolerating(*codes: ErrorCode) -> Iterator[None]:
+    """Go on after the block if a side answers with one of these errors."""
+    try:
+        yield
+    except SideFailed as failure:
+        if failure.code not in codes:
+            raise
 
-    The methods defined here raise SideFailed, except for `connect` and `produce`. Wrap a method of `Admin` in `call` to
-    make it raise SideFailed too.
-    """
+
+def _blaming[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
+    @wraps(method)
+    async def call(side: Side, *arguments: Any, **options: Any) -> Any:
+        return await side.call(method(side, *arguments, **options))
+
+    return call  # type: ignore[return-value]
+
+
+class Side(RawClient):
+    """The source or the target. The methods that are named here raise SideFailed. Wrap any other in `call`."""
+
+    starts = _blaming(RawClient.starts)
+    ends = _blaming(RawClient.ends)
+    stable_ends = _blaming(RawClient.stable_ends)
+    gaps = _blaming(RawClient.gaps)
+    groups = _blaming(RawClient.groups)
+    topics = _blaming(RawClient.topics)
+    configs = _blaming(RawClient.configs)
+    alter_configs = _blaming(RawClient.alter_configs)
+    delete_before = _blaming(RawClient.delete_before)
+    retried = _blaming(RawClient.retried)
 
     def __init__(self, name: str, option: str, servers: Servers) -> None:
         super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id=COPY_CLIENT_ID)
@@ -84,12 +103,6 @@ class Side(Admin):
         self.option = option
         self.servers = servers
         self.cluster_id: str | None = None
-        self._offsets = {
-            (at, isolation): Merged(partial(self._try_offsets, at, isolation))
-            for at in (EARLIEST, LATEST)
-            for isolation in (READ_COMMITTED, READ_UNCOMMITTED)
-        }
-        self._configs = Merged(self._try_configs)
 
     async def open(self) -> None:
         """Connect."""
@@ -106,204 +119,77 @@ class Side(Admin):
         try:
             yield
         except ClientError as error:
-            raise SideFailed(self, error) from error
+            raise (Unavailable if error.is_retriable else Refused)(self, error) from error
 
     async def call[R](self, request: Awaitable[R]) -> R:
-        """Wait for one of the admin client's methods."""
+        """Wait for one of the client's methods."""
         with self.blamed():
             return await request
 
-    def backoff(self) -> RequestBackoff:
-        """The pauses between the attempts at one request."""
-        return RequestBackoff(self._cluster.request_timeout_s)
 
-    async def offsets(self, partitions: Iterable[TopicPartition], at: int, isolation: int) -> dict[TopicPartition, int]:
-        """Where partitions begin or end. Only the first attempt is shared, so that no topic waits for another."""
-        wanted = dict.fromkeys(partitions, at)
-        if wanted and (merged := self._offsets.get((at, isolation))):
-            found = await merged.get(wanted)
-            if found.keys() >= wanted.keys():
-                return {where: found[where] for where in wanted}
-        return await self.call(find_offsets(self._cluster, wanted, isolation))
+class Log(NamedTuple):
+    """One partition on one side. Its methods raise SideFailed."""
 
-    async def _try_offsets(self, at: int, isolation: int, wanted: list[TopicPartition]) -> dict[TopicPartition, int]:
-        try:
-            return (await find_some_offsets(self._cluster, dict.fromkeys(wanted, at), isolation))[0]
-        except ClientError:  # each caller asks again, and gets its own error
-            return {}
+    side: Side
+    where: TopicPartition
+    topic_id: bytes
+    isolation: IsolationLevel = "read_committed"
 
-    async def configs(self, topic: str) -> dict[str, Config]:
-        """A topic's settings. As in `offsets`, the first attempt is shared."""
-        found = (await self._configs.get([topic])).get(topic)
-        if found is None:
-            return await self.retried(f"asking for the settings of {topic}", lambda: self.describe_configs(topic))
-        return found
+    @property
+    def key(self) -> Key:
+        """How this side's journal names it."""
+        return self.where.topic, self.topic_id.hex(), self.where.partition
 
-    async def _try_configs(self, topics: list[str]) -> dict[str, dict[str, Config]]:
-        found: dict[str, dict[str, Config]] = {}
-        for some in in_parts(sorted(set(topics)), CONFIGS_AT_ONCE):
-            resources = [DescribeConfigsResource(resource_type=TOPIC, resource_name=name) for name in some]
-            try:
-                results = (await self._cluster.ask(DescribeConfigsRequest(resources=resources))).results
-            except ClientError:  # each caller asks again, and gets its own error
-                break
-            found |= {result.resource_name: configs_of(result) for result in results if not result.error_code}
-        return found
+    @property
+    def uncommitted(self) -> Log:
+        """The same partition, read with its aborted and open transactions."""
+        return self._replace(isolation="read_uncommitted")
 
-    async def topics(self, *names: str, hidden_is_missing: bool = False) -> dict[str, TopicDescription]:
-        """Those of these topics that exist, or all that the user may see."""
-        missing = [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, *[ErrorCode.TOPIC_AUTHORIZATION_FAILED] * hidden_is_missing]
-        wanted = set(names)
-        found = {}
+    async def start(self, at_least: int = 0) -> int:
+        """Its first offset."""
+        return max(at_least, (await self.side.starts([self.where]))[self.where])
 
-        for name, topic in (await self.call(self._find_topics(names))).items():
-            if topic.error_code not in missing and (name in wanted or not names):
-                with self.blamed():
-                    check(topic.error_code, f"topic {name}")
-                found[name] = described_topic(topic)
-        return found
+    async def end(self) -> int:
+        """Its end, after the records of open transactions."""
+        return (await self.side.ends([self.where]))[self.where]
 
-    async def commits(
-        self, group: str, *, is_stable: bool
-    ) -> tuple[dict[TopicPartition, Commit], list[TopicPartition]]:
-        """A group's offsets. With ``is_stable``, those that an open transaction is about to change come separately."""
-        what = f"the offsets of group {group}"
+    async def stable_end(self) -> int:
+        """How far its committed records can be read."""
+        return (await self.side.stable_ends([self.where]))[self.where]
 
-        async def attempt() -> tuple[dict[TopicPartition, Commit], list[TopicPartition]]:
-            found, pending = await fetch_some_committed(self._cluster, group, None, require_stable=is_stable)
-            for error in pending.values():
-                if error.code != ErrorCode.UNSTABLE_OFFSET_COMMIT:
-                    raise error
-            return found, list(pending)
+    async def gaps(self) -> Gaps:
+        """Its offsets that lie in no segment."""
+        return (await self.side.gaps([self.where.topic])).get(self.where, ())
 
-        return await self.retried(what, attempt)
+    async def start_after(self, failure: SideFailed, position: int) -> int:
+        """Its first offset, if a read has failed because that has passed ``position``. Otherwise raise the failure."""
+        if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE or (start := await self.start()) <= position:
+            raise failure
+        return start
 
-    async def commit(self, group: str, commits: Mapping[TopicPartition, Commit]) -> None:
-        """Set the offsets of a group without members, with their texts."""
-        by_text: dict[str, list[tuple[TopicPartition, bytes, int]]] = {}
-        for where, (offset, text) in commits.items():
-            by_text.setdefault(text, []).append((where, NO_TOPIC_ID, offset))
+    async def batches(self, start: int, end: int) -> AsyncIterator[tuple[BatchHeader, memoryview | None]]:
+        """See `RawClient.batches`."""
+        with self.side.blamed():
+            async for found in self.side.batches(self.where, self.topic_id, start, end, self.isolation):
+                yield found
 
-        for text, some in by_text.items():
-            request = OffsetCommitRequest(group_id=group, is_reset=True)
-            with self.blamed():
-                codes = await send_commit(self._cluster, request, some, None, text)
-                for (where, _, _), code in zip(some, codes, strict=True):
-                    check(code, f"committing for group {group} in {where}")
+    def records_in(self, batch: memoryview | None, start: int, end: int) -> Iterator[Record]:
+        """Those of a batch's records that lie in a range of offsets."""
+        with self.side.blamed():
+            for records in () if batch is None else self.side.records_in(self.where, batch):
+                is_inside = not records or (start <= records[0].offset and records[-1].offset < end)
+                yield from records if is_inside else (each for each in records if start <= each.offset < end)
 
-    async def new_producer_id(self) -> int:
-        """An id for idempotent batches."""
+    async def records(self, start: int, end: int, skipped: Collection[int] = ()) -> AsyncGenerator[Record]:
+        """The records in a range of offsets, without those of the ``skipped`` producers."""
+        async for header, batch in self.batches(start, end):
+            for record in () if header.producer_id in skipped else self.records_in(batch, start, end):
+                yield record
 
-        async def attempt() -> int:
-            response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
-            check(response.error_code, "asking for a producer id")
-            return int(response.producer_id)
-
-        return await self.retried("asking for a producer id", attempt)
-
-    async def retried[R](self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
-        """Call ``attempt``, and retry it after retriable errors until the timeout."""
-        return await self.call(self._cluster.retry(what, attempt, RETRIABLE_CODES))
-
-    async def connect(self, where: TopicPartition) -> None:
-        """Connect to a partition's leader, so that `produce` sends at once. Raises a ClientError."""
-        async with self._leader(where) as leader:
-            await self._cluster.connection(leader)
-
-    async def produce(self, where: TopicPartition, batch: bytearray) -> int:
-        """Try once to store a batch. Returns its offset, or -1 for a duplicate. Raises a ClientError."""
-        data = TopicProduceData(
-            name=where.topic, partition_data=[PartitionProduceData(index=where.partition, records=batch)]
-        )
-        request = ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS // 3, topic_data=[data])
-        what = f"writing to {where}"
-        async with self._leader(where) as leader:
-            response = await self._cluster.ask_node(leader, request)
-            result = the_one(the_one(response.responses, what).partition_responses, what)
-            if result.error_code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
-                return -1
-            check(result.error_code, what, result.error_message)
-        return int(result.base_offset)
-
-    async def delete_before(self, where: TopicPartition, offset: int) -> None:
-        """Make a partition begin at an offset. WalrusMQ does so even if it is compacted."""
-        wanted = DeleteRecordsPartition(partition_index=where.partition, offset=offset)
-        topic = DeleteRecordsTopic(name=where.topic, partitions=[wanted])
-        request = DeleteRecordsRequest(topics=[topic], timeout_ms=TIMEOUT_MS // 3, overrides_policy=True)
-        what = f"making {where} begin at offset {offset}, which needs the right Delete"
-
-        async def attempt() -> None:
-            async with self._leader(where) as leader:
-                response = await self._cluster.ask_node(leader, request)
-                check(the_one(the_one(response.topics, what).partitions, what).error_code, what)
-
-        await self.retried(what, attempt)
-
-    @contextlib.asynccontextmanager
-    async def _leader(self, where: TopicPartition) -> AsyncIterator[int]:
-        try:
-            yield await self._cluster.leader(*where)
-        except ClientError:
-            self._cluster.metadata.lose_leader(*where)
-            raise
-
-    async def batches(
-        self, where: TopicPartition, topic_id: bytes, start: int, end: int, isolation: int
-    ) -> AsyncIterator[tuple[BatchHeader, memoryview | None]]:
-        """Yield (header, batch) for each batch in a range of offsets.
-
-        The batch is None for transaction markers and aborted batches.
-        """
-        while start < end:
-            batches, aborts = await self._fetch(where, topic_id, start, end, isolation)
-            for batch in batches:
-                header = parse_header(batch)
-                if header.base_offset >= end:
-                    return
-                yield header, None if aborts.hides(batch) else batch
-                start = header.last_offset + 1
-
-    async def _fetch(
-        self, where: TopicPartition, topic_id: bytes, offset: int, end: int, isolation: int
-    ) -> tuple[list[memoryview], Aborts]:
-        """At least one batch. An empty response is retried: it doesn't prove that there are no records."""
-        max_bytes = PARTITION_BYTES if end - offset > FEW_OFFSETS else 1
-        wanted = FetchPartition(partition=where.partition, fetch_offset=offset, partition_max_bytes=max_bytes)
-        request = FetchRequest(
-            max_wait_ms=FETCH_WAIT_MS,
-            min_bytes=1,
-            isolation_level=isolation,
-            topics=[FetchTopic(topic=where.topic, topic_id=topic_id, partitions=[wanted])],
-        )
-        what = f"reading {where} at offset {offset}"
-
-        async def attempt() -> tuple[list[memoryview], Aborts] | None:
-            async with self._leader(where) as leader:
-                latest = (await self._cluster.connection(leader)).version(FETCH)
-                version = min(latest, LAST_VERSION_WITH_NAMES) if topic_id == NO_TOPIC_ID else latest
-                response = await self._cluster.ask_node(leader, request, version=version)
-                check(response.error_code, what)
-                for data in (data for topic in response.responses for data in topic.partitions):
-                    check(data.error_code, what)
-                    batches = list(whole_batches(memoryview(data.records or b""), where, offset))
-                    if batches and parse_header(batches[-1]).last_offset >= offset:
-                        return batches, Aborts(data.aborted_transactions or ())
-                if response.throttle_time_ms > 0:  # a quota only makes the copy slower
-                    await asyncio.sleep(min(response.throttle_time_ms, TIMEOUT_MS) / 1000)
-                    return None
-                raise BrokerError(ErrorCode.REQUEST_TIMED_OUT, what, "the broker sends no records")
-
-        while (found := await self.retried(what, attempt)) is None:
-            continue
-        return found
-
-    def records_in(self, where: TopicPartition, batch: memoryview) -> Iterator[Record]:
-        """Decode a batch, a part at a time."""
-        try:
-            for records in decode_records(*where, *unpack(batch, MAX_UNPACKED_BYTES)):
-                yield from records
-        except KafkaError as error:
-            raise SideFailed(self, Unreadable(*where, parse_header(batch).base_offset, str(error))) from error
+    async def has_records(self, start: int, end: int) -> bool:
+        """Whether a range of offsets has a record."""
+        async with contextlib.aclosing(self.records(start, end)) as records:
+            return await anext(records, None) is not None
 
 
 async def for_each[T](

@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from walrusmq.cli.copy.waypoints import TopicKey
-from walrusmq.client.offsets.committed import Commit
+from walrusmq.client.raw_batches import Commit
 
 OLD_TOPIC_FORMAT = 2
 TOPIC_FORMAT = 3
@@ -64,6 +64,10 @@ class TopicState:
     """The producer ids under which late records were appended."""
     late_ends: dict[str, list[int]] = field(default_factory=dict)
     """By partition: the source's offset after the late records that are known to be appended, and the target's."""
+
+    def first_missing(self, partition: int, position: int) -> int:
+        """The source's offset of the first record that is neither copied, up to ``position``, nor appended."""
+        return self.late_ends.get(str(partition), [position])[0]
 
     def begun(self) -> TopicState:
         """The topic comes to the target again, after it has gone the other way."""

@@ -8,24 +8,20 @@ from dataclasses import replace
 
 from walrusmq.cli.copy import journal, mirrors, modes, settings
 from walrusmq.cli.copy.chains import Chain
+from walrusmq.cli.copy.comparison import check_seams
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.journal import JournalFailed, TakenOver
-from walrusmq.cli.copy.kept_offsets import PlacingCopy
+from walrusmq.cli.copy.kept_offsets import PlacingCopy, follow_starts, reach_starts
 from walrusmq.cli.copy.modes import Mode
 from walrusmq.cli.copy.partitions import Broken, Diverged, InUse, PartitionCopy, spoilt
-from walrusmq.cli.copy.seams import check_seams
-from walrusmq.cli.copy.sides import SideFailed, for_each
-from walrusmq.cli.copy.starts import follow_starts, reach_starts
+from walrusmq.cli.copy.sides import Log, SideFailed, for_each
 from walrusmq.cli.copy.states import Stage, TopicState
-from walrusmq.cli.copy.topics import RetentionPolicy, TopicPair, check_partitions, create_or_grow_topic
 from walrusmq.cli.copy.way_back import EarlierCopy
-from walrusmq.cli.copy.waypoints import KEPT_OFFSETS, Waypoint
+from walrusmq.cli.copy.waypoints import KEPT_OFFSETS, TopicKey, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
-from walrusmq.client.admin.offset_queries import find_gaps
-from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST
+from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
 FAR_BEHIND = 1_000_000
@@ -68,10 +64,16 @@ class TopicCopy:
         self._last_jumps: dict[TopicPartition, tuple[int, int]] = {}
 
     @property
-    def pair(self) -> TopicPair:
-        """The topic's ids. The target must have it."""
+    def key(self) -> TopicKey:
+        """How the journal names it. The target must have it. A topic that is created again has a new id."""
         assert self.ours is not None
-        return TopicPair(self.name, self.theirs.topic_id, self.ours.topic_id)
+        return self.name, self.ours.topic_id.hex()
+
+    def logs(self, number: int) -> tuple[Log, Log]:
+        """A partition on the source and on the target, which must have the topic."""
+        assert self.ours is not None
+        where = TopicPartition(self.name, number)
+        return Log(self._job.source, where, self.theirs.topic_id), Log(self._job.target, where, self.ours.topic_id)
 
     @property
     def partitions(self) -> list[TopicPartition]:
@@ -86,7 +88,7 @@ class TopicCopy:
 
     def chain(self, number: int) -> Chain | None:
         """The waypoints of one partition."""
-        return self.ours and self._job.journal.chains.get(self.pair.key(number))
+        return self.ours and self._job.journal.chains.get((*self.key, number))
 
     @property
     def earlier(self) -> EarlierCopy | None:
@@ -104,7 +106,7 @@ class TopicCopy:
     @property
     def state(self) -> TopicState:
         """What the journal says. The target must have the topic."""
-        state = self._job.journal.state(self.pair.topic_key)
+        state = self._job.journal.state(self.key)
         return self._unstored(state) if self._unstored else state
 
     @property
@@ -119,11 +121,6 @@ class TopicCopy:
         """See `Waypoint.turn`."""
         earlier = self.earlier
         return max([earlier.turn + 1 if earlier else 0, *(each.last.turn for each in self.chains.values())])
-
-    @property
-    def keeps_offsets(self) -> bool:
-        """Whether each copied record has its offset."""
-        return all(Mode.of(chain.last) is not Mode.RENUMBERED for chain in self.chains.values())
 
     @property
     def lag(self) -> int:
@@ -175,9 +172,9 @@ class TopicCopy:
         """Even --check does this."""
         job = self._job
         try:
-            await job.journal.create(job.options.replicas)
-            job.journal.claim(self.pair.topic_key)
-            await job.journal.change(self.pair.topic_key, lambda state: state.diverged(fact))
+            await job.journal.create()
+            job.journal.claim(self.key)
+            await job.journal.change(self.key, lambda state: state.diverged(fact))
         except (SideFailed, TakenOver) as failure:
             self._unstored = lambda state: state.diverged(fact)
             job.progress.notify(f"later runs may not know that {self.name} has diverged: {failure.message}")
@@ -209,7 +206,7 @@ class TopicCopy:
             await self._plan_beginnings(self.partitions)
             self._mode = await modes.choose(job, self.theirs, self._beginnings, None)
 
-        if job.options.insists_on_offsets and self._mode is Mode.RENUMBERED:
+        if job.options.keep_offsets and self._mode is Mode.RENUMBERED:
             raise Failed(f"the copy of {self.name} began with new offsets, and goes on so: leave out --keep-offsets")
         self._is_planned = True
 
@@ -222,13 +219,13 @@ class TopicCopy:
             return
 
         assert self.ours is not None
-        check_partitions(self.theirs, self.ours)
+        self._check_partitions()
         await earlier.check_target()
 
-        starts = await self._job.source.offsets(self.partitions, EARLIEST, READ_COMMITTED)
-        ends = await self._job.target.offsets(self.partitions[: len(self.ours.partitions)], LATEST, READ_UNCOMMITTED)
+        starts = await self._job.source.starts(self.partitions)
+        ends = await self._job.target.ends(self.partitions[: len(self.ours.partitions)])
         self._beginnings = {where: (start, ends.get(where, 0)) for where, start in (starts | earlier.starts()).items()}
-        self._mode = await modes.choose(self._job, self.theirs, self._beginnings, earlier.late_producers)
+        self._mode = await modes.choose(self._job, self.theirs, self._beginnings, earlier.state.late_producers)
 
     async def _plan_rest(self, chains: Mapping[int, Chain]) -> None:
         job = self._job
@@ -252,12 +249,9 @@ class TopicCopy:
 
     def adopt(self) -> None:
         """Go on from the journal's waypoints."""
-        job = self._job
-        earlier = self.earlier
+        skipped = earlier.state.late_producers if (earlier := self.earlier) else ()
         self.copies = [
-            PlacingCopy(job, self.pair, number)
-            if chain.last.keeps_offsets
-            else PartitionCopy(job, self.pair, number, earlier.late_producers if earlier else ())
+            (PlacingCopy if chain.last.keeps_offsets else PartitionCopy)(self._job, *self.logs(number), skipped)
             for number, chain in self.chains.items()
         ]
 
@@ -266,7 +260,7 @@ class TopicCopy:
         if self.copies and self.state.divergence:
             raise Broken(self.state.divergence)
         if self.copies:
-            await check_seams(self._job, self.pair, self.copies)
+            await check_seams(self._job, self.copies)
             await self._check_earlier()
 
     async def _check_earlier(self) -> None:
@@ -281,23 +275,28 @@ class TopicCopy:
         if self._is_reflected and other.stage.is_fed:
             with contextlib.suppress(InUse):  # the copied records end before those
                 await other.find_positions()
-        await check_seams(other._job, other.pair, other.copies)
+        await check_seams(other._job, other.copies)
 
     async def _plan_beginnings(self, partitions: list[TopicPartition]) -> None:
         job = self._job
-        if self.ours is not None:
-            check_partitions(self.theirs, self.ours)
-
+        self._check_partitions()
         present = [where for where in partitions if self.ours and where.partition < len(self.ours.partitions)]
-        ends = await job.target.offsets(present, LATEST, READ_UNCOMMITTED)
-        if ends != await job.target.offsets(present, EARLIEST, READ_UNCOMMITTED):
+        ends = await job.target.ends(present)
+        if ends != await job.target.starts(present):
             raise Failed(
                 f"{self.name} on the target has records that no copy wrote, and they would be mixed with the source's. "
                 "Leave it out with --exclude. Deleting it there would lose those records"
             )
 
-        starts = await job.source.offsets(partitions, EARLIEST, READ_COMMITTED)
+        starts = await job.source.starts(partitions)
         self._beginnings = {where: (start, ends.get(where, 0)) for where, start in starts.items()}
+
+    def _check_partitions(self) -> None:
+        if self.ours and len(self.ours.partitions) > len(self.partitions):
+            raise Failed(
+                f"{self.name} has {counted(len(self.partitions), 'partition')} on the source, but "
+                f"{len(self.ours.partitions)} on the target, so keys would go to other partitions there"
+            )
 
     async def set_up(self) -> None:
         """Prepare the target, and take the topic over from earlier runs."""
@@ -306,48 +305,65 @@ class TopicCopy:
             return
 
         job = self._job
-        await job.journal.create(job.options.replicas)
+        await job.journal.create()
         async with job.changing:
-            self.ours = await create_or_grow_topic(
-                job.target, self.theirs, self.ours, job.options.replicas, job.progress
-            )
+            await self._create_or_grow()
 
-        key = self.pair.topic_key
+        key = self.key
         is_new = not self.chains and not self.earlier
-        await self._wait_for_other_run()
+        if job.options.follow and self._is_held and clocks.steady_s() - job.journal.others_seen_s[key] < HOLD_S:
+            raise TakenOver(f"another `walrusmq copy` is promoting {self.name}")
+
         job.journal.claim(key)
-        if is_new or job.options.follows:
+        if is_new or job.options.follow:
             await settings.follow(job, key, is_new=is_new)
         if self._beginnings:
             await self._begin()
 
-        await self.take_over(holds=job.options.promotes)
+        await self.take_over(holds=job.options.promote)
         await self.find_positions()
         await self.check_seams()
         if not self.is_mirror:
             await job.journal.change(key, TopicState.found_open)
-        if job.options.follows and not self.is_mirror and await mirrors.close(job, key):
+        if job.options.follow and not self.is_mirror and await mirrors.close(job, key):
             self.is_mirror = True
             await self._check_target()
             await job.journal.change(key, TopicState.closed)
         self._is_set_up = True
 
-    async def _wait_for_other_run(self) -> None:
-        """With --follow, raise TakenOver while another run promotes the topic. Its last record may be its last sign."""
-        journal_ = self._job.journal
-        key = self.pair.topic_key
-        is_held = journal_.state(key).holder not in ("", journal_.run)
-        if is_held and self._job.options.follows and clocks.steady_s() - journal_.others_seen_s[key] < HOLD_S:
-            raise TakenOver(f"another `walrusmq copy` is promoting {self.name}")
+    async def _create_or_grow(self) -> None:
+        job, name, partitions = self._job, self.name, len(self.partitions)
+        target, replicas = job.target, job.options.replication_factor
+        is_new = self.ours is None
+        if self.ours and len(self.ours.partitions) >= partitions:
+            return
+
+        with target.blamed():
+            if is_new:
+                await target.create_topic(name, partitions=partitions, replication_factor=replicas)
+            else:
+                await target.add_partitions(name, partitions)
+        (self.ours,) = await target.retried(f"describing {name}", lambda: target.describe_topics(name))
+
+        if is_new:
+            job.progress.say(f"created {name} with {counted(partitions, 'partition')}")
+            theirs, ours = (len(topic.partitions[0].replicas) for topic in (self.theirs, self.ours))
+            if ours < theirs:
+                job.progress.notify(f"{name} has {counted(ours, 'replica')} on the target, and {theirs} on the source")
+
+    @property
+    def _is_held(self) -> bool:
+        """Whether another run has begun to promote the topic, or to append its late records."""
+        return self.state.holder not in ("", self._job.journal.run)
 
     async def _begin(self) -> None:
         job = self._job
         chains = self.chains
         turn = self.turn
-        producer_id = await job.target.new_producer_id()
-        ends = await job.target.offsets(self._beginnings, LATEST, READ_UNCOMMITTED)
+        producer_id = await job.target.call(job.target.new_producer_id())
+        ends = await job.target.ends(self._beginnings)
         if self.flows_back:
-            await job.journal.change(self.pair.topic_key, TopicState.begun)
+            await job.journal.change(self.key, TopicState.begun)
 
         async def begin(where: TopicPartition) -> None:
             start, planned_end = self._beginnings[where]
@@ -357,7 +373,7 @@ class TopicCopy:
                 )
 
             first = Waypoint(
-                key=self.pair.key(where.partition),
+                key=(*self.key, where.partition),
                 number=chains[where.partition].last.number + 1 if where.partition in chains else 0,
                 run="",
                 origin=job.source.origin(self.theirs) + (KEPT_OFFSETS if self._mode is Mode.PLACED else ""),
@@ -380,10 +396,9 @@ class TopicCopy:
     async def take_over(self, *, holds: bool) -> None:
         """Fence other runs. If this one ``holds`` the topic, one that follows leaves it alone until `release`."""
         job = self._job
-        key = self.pair.topic_key
-        was_held = job.journal.state(key).holder not in ("", job.journal.run)
-        job.journal.claim(key)
-        await job.journal.update(key, holder=job.journal.run if holds else "")
+        was_held = self._is_held
+        job.journal.claim(self.key)
+        await job.journal.update(self.key, holder=job.journal.run if holds else "")
 
         fenced = []
 
@@ -397,21 +412,23 @@ class TopicCopy:
     async def release(self) -> None:
         """Store final waypoints, and let other runs have the topic."""
         await for_each(self.copies, lambda copy: copy.finish(), AT_ONCE)
-        await self._job.journal.update(self.pair.topic_key, holder="")
+        await self._job.journal.update(self.key, holder="")
 
     async def hold_lease(self) -> None:
         """Call this before writing for the topic. One that has ended belongs to no run, and has no lease to hold."""
         if self.stage.is_fed:
-            await self._job.journal.hold_lease(self.pair.topic_key)
+            await self._job.journal.hold_lease(self.key)
 
-    async def promote(self) -> None:
-        """End the copy for good, and open the topic for producers."""
+    async def promote(self) -> bool:
+        """End the copy for good, and open the topic for producers. Returns False if both were done before."""
         if self.stage is not Stage.PROMOTED:
             await for_each(self.copies, lambda copy: copy.finish(), AT_ONCE)
-            await self._job.journal.change(self.pair.topic_key, lambda state: replace(state.promoted(), holder=""))
-            await self.open()
-        elif await self.is_closed():
-            await self.open()
+            await self._job.journal.change(self.key, lambda state: replace(state.promoted(), holder=""))
+        elif not await self.is_closed():
+            return False
+
+        await self.open()
+        return True
 
     async def is_closed(self) -> bool:
         """Whether the target refuses producers."""
@@ -420,13 +437,13 @@ class TopicCopy:
     async def find_positions(self) -> None:
         """Find out how far each partition has got. A mirror is read for that only if its offsets have jumped."""
         job = self._job
-        ends = await job.target.offsets([copy.where for copy in self.copies], LATEST, READ_UNCOMMITTED)
+        ends = await job.target.ends([copy.where for copy in self.copies])
         await job.journal.catch_up()
         self.is_mirror = await self.is_closed()
 
         unsure = [copy for copy in self.copies if ends[copy.where] != copy.target_end]
         if unsure and self.is_mirror and self.state.stage is Stage.MIRROR:
-            gaps = await job.target.call(find_gaps(job.target, [self.name]))
+            gaps = await job.target.gaps([self.name])
             jumped = {where: found[-1][1] for where, found in gaps.items() if found}
             unsure = [
                 copy
@@ -436,7 +453,7 @@ class TopicCopy:
         await job.read_each(unsure, lambda copy: copy.check_target())
 
     async def _check_target(self) -> None:
-        ends = await self._job.target.offsets([copy.where for copy in self.copies], LATEST, READ_UNCOMMITTED)
+        ends = await self._job.target.ends([copy.where for copy in self.copies])
         unsure = [copy for copy in self.copies if ends[copy.where] != copy.target_end]
         await self._job.read_each(unsure, lambda copy: copy.check_target())
 
@@ -454,42 +471,35 @@ class TopicCopy:
             return
 
         await self.release()
-        await job.journal.change(self.pair.topic_key, lambda state: state.used(in_use.message))
+        await job.journal.change(self.key, lambda state: state.used(in_use.message))
         await self.open()
 
     async def open(self) -> None:
         """Let producers write to the target's topic as they do on the source."""
         job = self._job
         theirs = self.state.settings or {}
-        if not job.options.fails_over:
+        if not job.options.failover:
             theirs = settings.carried(await job.source.configs(self.name))
 
         await settings.restore_timestamps(job, self.name, theirs)
         await mirrors.open_to_producers(job, self.name)
         self.is_mirror = self._admits_old_records = False
 
-    async def observe(self) -> bool:
-        """Look at the source's ends. Returns whether they have changed."""
-        ends = await self._job.source.offsets(self.partitions, LATEST, READ_UNCOMMITTED)
-        if ends == self.source_ends:
-            return False
-
-        self.source_ends = ends
-        self.grown_s = clocks.steady_s()
-        return True
+    async def observe(self) -> None:
+        """Look at the source's ends."""
+        ends = await self._job.source.ends(self.partitions)
+        if ends != self.source_ends:
+            self.source_ends = ends
+            self.grown_s = clocks.steady_s()
 
     async def stable_ends(self) -> dict[TopicPartition, int]:
         """How far the source can be copied now."""
-        source = self._job.source
-        ends = await source.offsets([copy.where for copy in self.copies], LATEST, READ_COMMITTED)
+        ends = await self._job.source.stable_ends(copy.where for copy in self.copies)
+        lags = {copy.where: self.usable(copy.where, ends[copy.where]) - copy.position for copy in self.copies}
+        far = {where for where, lag in lags.items() if lag > modes.MAX_GAP}
 
-        far = [
-            copy.where
-            for copy in self.copies
-            if self.usable(copy.where, ends[copy.where]) - copy.position > modes.MAX_GAP
-        ]
         if far and self._mode is Mode.PLACED:
-            for where, gaps in (await source.call(find_gaps(source, [self.name]))).items():
+            for where, gaps in (await self._job.source.gaps([self.name])).items():
                 if where in far and gaps and gaps[-1][1] - gaps[-1][0] > modes.MAX_GAP:
                     self._last_jumps[where] = gaps[-1]
         return {where: self.usable(where, end) for where, end in ends.items()}
@@ -516,9 +526,9 @@ class TopicCopy:
         if not (behind or is_thorough):
             return
 
-        await job.journal.hold_lease(self.pair.topic_key)
+        await job.journal.hold_lease(self.key)
         await self._check_target()
-        await check_seams(job, self.pair, behind)
+        await check_seams(job, behind)
         placing = [copy for copy in self.copies if isinstance(copy, PlacingCopy)]
         await reach_starts(placing, job)
 
@@ -526,7 +536,7 @@ class TopicCopy:
             await before_writing(self)
             await self._copy_records(behind, ends)
         await self._check_keys()
-        if is_thorough and job.options.follows:
+        if is_thorough and job.options.follow:
             await follow_starts(placing, job)
 
     async def _copy_records(self, copies: Collection[PartitionCopy], ends: Mapping[TopicPartition, int]) -> None:
@@ -536,21 +546,16 @@ class TopicCopy:
             self._admits_old_records = True
 
         is_far = any(ends[copy.where] - copy.position > FAR_BEHIND for copy in copies)
-        gaps = await job.source.call(find_gaps(job.source, [self.name])) if is_far else {}
+        gaps = await job.source.gaps([self.name]) if is_far else {}
         ranges = {copy.where: (copy.position, ends[copy.where], gaps.get(copy.where, ())) for copy in copies}
         with job.progress.working_on(ranges):
             await job.read_each(copies, lambda copy: copy.copy_to(ends[copy.where]))
 
     async def _check_keys(self) -> None:
-        job = self._job
-        if not (unchecked := [copy for copy in self.copies if copy.has_unchecked_keys]):
-            return
-
-        policies = [await RetentionPolicy.of(side, self.name) for side in (job.source, job.target)]
-        is_compacted = any(policy.is_compacted for policy in policies)
-        await for_each(
-            unchecked, lambda copy: copy.check_keys(is_compacted=is_compacted), 1 if is_compacted else AT_ONCE
-        )
+        if unchecked := [copy for copy in self.copies if copy.has_unchecked_keys]:
+            is_compacted = await settings.is_compacted(self._job, self.name)
+            at_once = 1 if is_compacted else AT_ONCE
+            await for_each(unchecked, lambda copy: copy.check_keys(is_compacted=is_compacted), at_once)
 
 
 def _shape(topic: TopicDescription | None) -> object:

@@ -1,21 +1,21 @@
 """Runs ``walrusmq copy`` in passes. A pass copies everything that the source had when the pass began."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable
+import contextlib
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from walrusmq.cli.copy import journal, late_records, mirrors, modes, settings
 from walrusmq.cli.copy.access import Access
+from walrusmq.cli.copy.comparison import has_all
 from walrusmq.cli.copy.groups import Groups
 from walrusmq.cli.copy.inspection import TopicReport, inspect
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.partitions import Broken
 from walrusmq.cli.copy.registries import Schemas
-from walrusmq.cli.copy.selection import Selection
-from walrusmq.cli.copy.sides import SideFailed, for_each
+from walrusmq.cli.copy.sides import Refused, SideFailed, for_each
 from walrusmq.cli.copy.states import Stage, TopicState
 from walrusmq.cli.copy.topic_copy import TopicCopy
-from walrusmq.cli.copy.verification import source_has_all
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.metadata import TopicPartition
@@ -37,21 +37,20 @@ class Transfer:
     A pass reads the groups' offsets before it copies records, so that the records before those offsets get copied.
     """
 
-    def __init__(
-        self, job: Job, selection: Selection, groups: Collection[str] | None, schemas: Schemas | None, access: Access
-    ) -> None:
+    def __init__(self, job: Job) -> None:
         self.job = job
         self.topics: dict[str, TopicCopy] = {}
-        self.groups = Groups(job, groups)
-        self.schemas = schemas
-        self.access = access
+        self.groups = Groups(job, self.topics)
+        self.schemas = Schemas(job, self.topics)
+        self.access = Access(job)
         self.reports: list[TopicReport] = []
         self.promoted: list[str] = []
-        self._selection = selection
+        self._selection = job.selection
 
     async def start(self) -> None:
         """Plan all topics, without writing. Raises Failed if the user has to decide something first."""
         job = self.job
+        await self.schemas.open()
         job.why_not_placed = await modes.why_not_placed(job.target)
         await job.journal.open()
         await self.open_source_journal()
@@ -59,21 +58,18 @@ class Transfer:
         await self._check_selection()
 
         await self.on_each(lambda topic: topic.plan())
-        if self.schemas is not None and not job.options.only_checks:
-            await self.schemas.look_for_clashes(self.topics)
-            await self.on_each(self._check_schemas)
+        if not job.options.only_checks:
+            await self.schemas.look_for_clashes()
+            await self.on_each(self.schemas.check)
 
         refused = [topic for topic in self.topics.values() if topic.trouble and not topic.chains]
-        if refused and not job.options.only_checks and (not job.options.follows or len(refused) == len(self.topics)):
+        if refused and not job.options.only_checks and (not job.options.follow or len(refused) == len(self.topics)):
             raise next(topic.trouble for topic in refused if topic.trouble)
 
     async def open_source_journal(self) -> None:
         """Read what the source knows of copies into it, if the user may."""
-        try:
+        with contextlib.suppress(Refused):
             await self.job.source_journal.open()
-        except SideFailed as failure:
-            if failure.error.is_retriable:
-                raise
 
     async def _check_selection(self) -> None:
         source, target = self.job.source, self.job.target
@@ -85,7 +81,7 @@ class Transfer:
         if source.cluster_id == target.cluster_id and all(theirs == ours for theirs, ours in ids):
             raise Failed(f"the source and the target are the same cluster, {source.cluster_id}")
 
-        if not self.topics and not self.job.options.follows and not self._selection.is_all:
+        if not self.topics and not self.job.options.follow and not self._selection.is_all:
             nothing = f"no topic of the source matches {', '.join(self._selection.patterns)}"
             raise Failed(next(iter((await self.find_orphans()).values()), nothing))
 
@@ -98,7 +94,7 @@ class Transfer:
             chain = job.journal.chains.get((ours.name, ours.topic_id.hex(), 0))
             is_from_here = chain is not None and chain.last.source.startswith(f"{job.source.cluster_id}/")
             mirror = await mirrors.find(job, ours.name)
-            if mirror and (is_from_here or mirrors.is_of(mirror, job.source.servers)):
+            if mirror and (is_from_here or mirrors.is_of(mirror, job.source)):
                 found[ours.name] = f"{ours.name} is a mirror of a topic that the source doesn't have: {FAILOVER}"
             elif mirror:
                 job.progress.notify(f"{ours.name} stays a mirror of {printable(mirror.source)}")
@@ -134,30 +130,15 @@ class Transfer:
         """A quicker look than `find_topics`."""
         return (await self._selection.among(self.job.source)).keys() != self.topics.keys()
 
-    async def on_each(
-        self, work: Callable[[TopicCopy], Awaitable[object]], topics: Iterable[TopicCopy] | None = None
-    ) -> None:
+    async def on_each(self, work: Callable[[TopicCopy], Awaitable[object]]) -> None:
         """Work on all topics that have no trouble."""
-        well = [topic for topic in (self.topics.values() if topics is None else topics) if not topic.trouble]
+        well = [topic for topic in self.topics.values() if not topic.trouble]
         await for_each(well, lambda topic: topic.attempt(partial(work, topic)), len(well))
-
-    async def catch_up(self, topic: TopicCopy, *, is_thorough: bool = True) -> None:
-        """Copy a topic's new records, after their schemas."""
-        await topic.catch_up(self._bring_schemas, is_thorough=is_thorough)
-
-    async def _bring_schemas(self, topic: TopicCopy) -> None:
-        if self.schemas is not None:
-            await self.schemas.bring(topic, dict(self.topics))
-            await self._check_schemas(topic)
-
-    async def _check_schemas(self, topic: TopicCopy) -> None:
-        if self.schemas is not None and topic.stage is not Stage.REFLECTED:
-            self.schemas.check(topic.name, self.topics)
 
     async def finish(self) -> bool:
         """Make the last passes, report each difference, and promote if that is due. Returns whether all went well."""
         options = self.job.options
-        opens = options.follows or options.promotes
+        opens = options.follow or options.promote
         await self._copy_rest()
         await self.access.copy()
 
@@ -175,9 +156,7 @@ class Transfer:
 
         await self.inspect_target()
         await self.shorten_journal()
-        has_trouble = any(
-            report.topic not in self.topics or self.topics[report.topic].trouble for report in self.reports
-        )
+        has_trouble = any(each.topic not in self.topics or self.topics[each.topic].trouble for each in self.reports)
         if opens and (has_trouble or not is_good):
             self.job.progress.say("not all topics were promoted" if self.promoted else "nothing was promoted")
         return self.is_good
@@ -196,31 +175,30 @@ class Transfer:
     def is_good(self) -> bool:
         """Whether the exit code is 0. No option allows a topic's trouble."""
         has_trouble = any(topic.trouble for topic in self.topics.values())
-        return not has_trouble and (self.job.options.allows_differences or not self.job.progress.differences)
+        return not has_trouble and (self.job.options.allow_differences or not self.job.progress.differences)
 
     async def _copy_rest(self) -> None:
         self.groups.check_again()
-        if self.schemas is not None:
-            await self.schemas.keep_up(self.topics, is_thorough=True)
+        await self.schemas.keep_up(is_thorough=True)
 
         for number in range(LAST_PASSES):
             if number:
                 await self.find_topics()
             await self.on_each(lambda topic: topic.set_up())
-            groups = await self.groups.read(self.topics)
+            groups = await self.groups.read()
             await self.on_each(self._copy_last)
-            await self.groups.write(groups, self.topics)
+            await self.groups.write(groups)
 
             if all(topic.trouble or topic.is_complete for topic in self.topics.values()):
                 break
 
     async def _copy_last(self, topic: TopicCopy) -> None:
         job = self.job
-        await self.catch_up(topic)
-        await self._bring_schemas(topic)  # an earlier run may have copied records without theirs
-        if topic.stage.is_fed and (job.options.follows or (job.options.promotes and topic.is_mirror)):
-            await settings.follow(job, topic.pair.topic_key, is_new=False)
-        if topic.stage in (Stage.PROMOTED, Stage.IN_USE) and job.options.appends_late:
+        await topic.catch_up(self.schemas.bring, is_thorough=True)
+        await self.schemas.bring(topic)  # an earlier run may have copied records without theirs
+        if topic.stage.is_fed and (job.options.follow or (job.options.promote and topic.is_mirror)):
+            await settings.follow(job, topic.key, is_new=False)
+        if topic.stage in (Stage.PROMOTED, Stage.IN_USE) and job.options.append_late:
             await self._append_late(topic)
         await topic.observe()
 
@@ -230,15 +208,13 @@ class Transfer:
             raise Failed(f"{topic.name} has gained partitions on the source since the switch, which can't be appended")
 
         await topic.take_over(holds=True)
-        await job.journal.change(topic.pair.topic_key, TopicState.promoted)
-        await late_records.append(job, topic.pair, topic.copies)
+        await job.journal.change(topic.key, TopicState.promoted)
+        await late_records.append(job, topic.key, topic.copies)
         await topic.release()
 
     async def wait_for_quiet(self) -> None:
         """Wait until a topic that isn't written to can be told from one that is."""
-        watched = (
-            topic.grown_s for topic in self.topics.values() if topic.stage in (Stage.NEW, Stage.COPIED, Stage.MIRROR)
-        )
+        watched = (topic.grown_s for topic in self.topics.values() if topic.stage is Stage.NEW or topic.stage.is_fed)
         await asyncio.sleep(max(0.0, max(watched, default=-QUIET_S) + QUIET_S - clocks.steady_s()))
 
     async def _keep_for_now(self, topic: TopicCopy) -> None:
@@ -246,21 +222,21 @@ class Transfer:
         if topic.stage.is_fed and not topic.is_mirror:
             await topic.open()
 
-    async def inspect(self, *, only_groups: bool = False) -> None:
+    async def inspect(self) -> None:
         """Compare both sides, and report each difference."""
-        progress = self.job.progress
+        progress, only_groups = self.job.progress, self.job.options.only_groups
         reports = {name: TopicReport(name) for name in self.topics}
 
-        async def inspect_topic(topic: TopicCopy) -> None:
+        async def check_copied(topic: TopicCopy) -> None:
             if topic.stage.is_fed:
                 await topic.find_positions()
 
-        await self.on_each(inspect_topic)
+        await self.on_each(check_copied)
         await self.on_each(TopicCopy.check_seams)
         if not only_groups:
             await self.on_each(lambda topic: inspect(self.job, topic, reports[topic.name]))
             self.reports = [reports[name] for name in sorted(reports)]
-        await self.groups.inspect(self.topics)
+        await self.groups.inspect()
 
         for report in self.reports:
             if (topic := self.topics[report.topic]).trouble:
@@ -268,7 +244,7 @@ class Transfer:
                 report.differences.append(topic.trouble.message)
             for line in report.differences:
                 progress.fail(line)
-            if self.job.options.verifies and isinstance(topic.trouble, Broken):
+            if self.job.options.verify and isinstance(topic.trouble, Broken):
                 await self._advise(topic)
         for name, group in sorted(self.groups.reports.items()):
             for line in group.differences:
@@ -279,8 +255,10 @@ class Transfer:
 
     async def _advise(self, topic: TopicCopy) -> None:
         """No other advice deletes a topic. One that producers may write to is never safe."""
+        assert topic.ours is not None
         is_live = topic.earlier or topic.state.foreign or topic.state.stage is Stage.PROMOTED
-        if not await source_has_all(self.job, topic):
+        numbers = range(len(topic.ours.partitions))
+        if len(numbers) > len(topic.partitions) or not all([await has_all(*topic.logs(each)) for each in numbers]):
             self.job.progress.notify(f"{topic.name} on the target has records that the source lacks, so keep it")
         elif not is_live:
             self.job.progress.notify(
@@ -297,9 +275,8 @@ class Transfer:
 
         async def find_dropped(report: TopicReport) -> None:
             topic = self.topics.get(report.topic)
-            if (topic is None or (topic.copies and not topic.trouble)) and (
-                line := await mirrors.find_dropped(self.job, report.topic)
-            ):
+            is_there = topic is None or (topic.copies and not topic.trouble)
+            if is_there and (line := await mirrors.find_dropped(self.job, report.topic)):
                 report.differences.append(line)
 
         await for_each(self.reports, find_dropped, len(self.reports))
@@ -308,8 +285,7 @@ class Transfer:
 
     async def _inspect_rest(self) -> None:
         job = self.job
-        if self.schemas is not None:
-            await self.schemas.inspect(self.topics)
+        await self.schemas.inspect()
         await self.access.inspect()
         if await self._selection.may_miss_topics(job.source):
             job.progress.fail("the source's ACLs may hide topics from this user: name the topics to copy")
@@ -331,10 +307,8 @@ class Transfer:
         return {where: pair for where, pair in sorted(ends.items()) if pair[0] != pair[1]}
 
     async def _promote(self, topic: TopicCopy) -> None:
-        if topic.copies:
-            is_new = topic.stage is not Stage.PROMOTED or await topic.is_closed()
-            await topic.promote()
-            self.promoted += [topic.name] * is_new
+        if topic.copies and await topic.promote():
+            self.promoted.append(topic.name)
 
     async def _let_go(self, topic: TopicCopy) -> None:
         if topic.stage.is_fed:

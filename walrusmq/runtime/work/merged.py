@@ -1,4 +1,4 @@
-"""Lets the tasks of many topics share one request."""
+"""Lets many tasks share one request."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
