@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from walrusmq.findings.finding import Finding, Remark, Verdict, warning
+from walrusmq.findings.finding import Finding, warning
 from walrusmq.findings.wording import printable, roughly
 from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.text.plurals import counted, first_few
@@ -15,7 +15,11 @@ OVERDUE_S = 60.0
 """A mirror isn't fed if that is this late. It outlasts a failover, and the restart of a copy."""
 MAX_NAMED = 20
 MAX_SOURCES = 5
-PROMOTE = "`walrusmq copy TOPIC --promote`, with the same --from and --to, opens a topic for producers"
+ADVICE = (
+    "look at what `walrusmq copy --follow` says, or start it again if it has ended. `walrusmq copy TOPIC --check`, "
+    "with the same --from and --to, says whether you can switch, and what to do if not"
+)
+"""Only the copy can compare a mirror with its source, which may have diverged or lost the topic."""
 
 
 def feeding_interval_s(mirrors: int) -> float:
@@ -40,19 +44,15 @@ def in_words(mirror: Mirror, now_ms: int) -> str:
 
 
 def about_mirrors(mirrors: Mapping[str, Mirror], unfed: Collection[str], now_ms: int) -> list[Finding]:
-    """One finding for each source's mirrors that are fed, and one for the others."""
-    alike: dict[tuple[bool, str], list[str]] = {}
-    for name, mirror in sorted(mirrors.items()):
-        alike.setdefault((name not in unfed, mirror.source), []).append(name)
+    """One warning for each source's mirrors that aren't fed. The others need no attention."""
+    by_source: dict[str, list[str]] = {}
+    for name in sorted(unfed):
+        by_source.setdefault(mirrors[name].source, []).append(name)
 
-    findings: list[Finding] = []
-    for (is_fed, source), names in sorted(alike.items())[:MAX_SOURCES]:
+    findings = []
+    for source, names in sorted(by_source.items())[:MAX_SOURCES]:
         oldest = Mirror(source, min(mirrors[name].fed_ms for name in names), sum(mirrors[name].lag for name in names))
         kind = "a mirror" if len(names) == 1 else f"{len(names):,} mirrors"
-        what = f"{first_few(names, MAX_NAMED)}, {kind} {in_words(oldest, now_ms)}"
-        if is_fed:
-            findings.append(Remark(Verdict.WARNING, f"producers can't write to {what}", PROMOTE))
-        else:
-            advice = "look at what `walrusmq copy --follow` says, or start it again if it has ended"
-            findings.append(warning(f"nothing feeds {what}", f"{advice}. {PROMOTE}"))
+        what = f"nothing feeds {first_few(names, MAX_NAMED)}, {kind} {in_words(oldest, now_ms)}"
+        findings.append(warning(what, ADVICE))
     return findings

@@ -34,7 +34,7 @@ async def test_the_metrics_and_doctor_name_each_mirror_that_is_not_fed(tmp_path)
     assert 100 <= float(samples['walrus_mirror_fed_age_seconds{topic="t0"}']) < 160
     assert "nothing feeds t0, t1, t2, t3, t4, t5, t6, t7" in found
     assert "t8, 9 mirrors of kafka:9092" in found
-    assert "producers can't write to fed, a mirror" in found
+    assert "fed, a mirror" not in found
 
 
 @pytest.mark.slow

@@ -116,9 +116,9 @@ async def test_doctor_warns_once_nothing_feeds_a_mirror(tmp_path):
     clock = MovedClock()
     async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", walrus_mirror="kafka:9092", walrus_mirror_fed_ms=str(clock.ms))
-        assert "producers can't write to t, a mirror of kafka:9092, last fed 0 seconds ago" in str(
-            await complaints(node)
-        )
+        assert "mirror" not in str(await complaints(node))
 
         clock.ms += 3_600_000
-        assert "nothing feeds t, a mirror of kafka:9092, last fed 60 minutes ago" in str(await complaints(node))
+        (finding,) = [each for each in await complaints(node) if "mirror" in each.what]
+        assert finding.what == "nothing feeds t, a mirror of kafka:9092, last fed 60 minutes ago"
+        assert ("--check" in finding.advice, "--promote" in finding.advice) == (True, False)
