@@ -1,11 +1,13 @@
 """What ``walrusmq copy`` stores about topics and groups, and when a group has moved."""
 
 import json
+from unittest.mock import AsyncMock
 
 import pytest
-from support.processes.copying import commit, committed
+from support.processes.copying import commit, committed, fill_with_gaps
 
 from walrusmq.blocking import Admin
+from walrusmq.cli.copy.journal import Journal
 from walrusmq.cli.copy.states import GroupStage, GroupState, Sighting, Stage, TopicState
 from walrusmq.client.offsets.committed import Commit
 
@@ -41,6 +43,20 @@ def test_on_the_way_back_an_offset_that_no_run_has_seen_is_not_taken_for_a_move(
         for turn in (0, 1)
     ]
     assert stages == [GroupStage.MOVED, GroupStage.CONTESTED]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("offset", "code", "result"), [(2, 0, 2), (1, 1, 6)])
+def test_an_old_offset_is_further_only_if_it_would_skip_a_record(source, target, copier, offset, code, result):
+    there, here = source.bootstrap_servers, target.bootstrap_servers
+    fill_with_gaps(there, "t", 2)  # offsets 2 to 5 are markers and aborted records
+    commit(there, "g", "t", 6)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Journal, "add_group", AsyncMock())  # 0.14.0 stored nothing about groups
+        assert copier("t", "--promote")[0] == 0
+
+    commit(here, "g", "t", offset)
+    assert (copier.back("t", "--promote")[0], committed(there, "g")) == (code, result)
 
 
 @pytest.mark.slow

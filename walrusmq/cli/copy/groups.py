@@ -5,6 +5,7 @@ A group has *moved* once it has members or commits of its own on the target. See
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple
 
 from walrusmq.cli.copy.job import Job
@@ -178,9 +179,7 @@ class Groups:
         for topic in (self._topics[each] for each in sorted({where.topic for where in wanted})):
             own = {where: commit for where, commit in wanted.items() if where.topic == topic.name}
             seen = {where: Sighting(group.commits[where].offset, own[where], present.get(where)) for where in own}
-            is_marking = group.kind != SHARE and any(chain.last.marks_commits for chain in topic.chains.values())
-            sightings = {str(where.partition): each for where, each in seen.items()}
-            states.append(self._state(name, topic).sighted(sightings, is_marking=is_marking, has_members=has_members))
+            states.append(await self._sight(name, group.kind, topic, seen, has_members=has_members))
             changes |= {where: each.wanted for where, each in seen.items() if is_due(each, states[-1].stage)}
 
         if not only_checks:
@@ -197,6 +196,23 @@ class Groups:
         stages = {state.stage for state in states}
         report.has_moved = has_members or (GroupStage.MOVED in stages and GroupStage.CONTESTED not in stages)
         self._judge(report, wanted, present, is_contested=GroupStage.CONTESTED in stages)
+
+    async def _sight(
+        self, name: str, kind: str, topic: TopicCopy, seen: Mapping[TopicPartition, Sighting], *, has_members: bool
+    ) -> GroupState:
+        """A group's next state. Only a conflict is worth reading the target to see whether it concerns a record."""
+        is_marking = kind != SHARE and any(chain.last.marks_commits for chain in topic.chains.values())
+        sighted = partial(self._state(name, topic).sighted, is_marking=is_marking, has_members=has_members)
+        sightings = {str(where.partition): each for where, each in seen.items()}
+        if (state := sighted(sightings)).stage is not GroupStage.CONTESTED:
+            return state
+
+        for where, each in seen.items():
+            _, log = topic.logs(where.partition)
+            if each.present and each.wanted.offset < each.present.offset <= await log.stable_end():
+                skips = await log.has_records(await log.start(each.wanted.offset), each.present.offset)
+                sightings[str(where.partition)] = each._replace(is_level=not skips)
+        return sighted(sightings)
 
     def _state(self, name: str, topic: TopicCopy) -> GroupState:
         """What this turn has stored about a group, or else the turn before it."""

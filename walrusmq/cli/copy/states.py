@@ -135,6 +135,8 @@ class Sighting(NamedTuple):
     """The source's commit, translated."""
     present: Commit | None
     """The target's commit."""
+    is_level: bool = False
+    """Whether that is known to skip no record, although its offset is greater."""
 
 
 @dataclass(slots=True, frozen=True)
@@ -172,7 +174,7 @@ class GroupState:
         if not own:
             stage = GroupStage.COPIED
         elif source_went_on or is_unexplained or (self.stage is GroupStage.CONTESTED and not target_went_on):
-            is_ahead = any(at > each.wanted.offset for each, at in own.values())
+            is_ahead = any(at > each.wanted.offset and not each.is_level for each, at in own.values())
             stage = GroupStage.CONTESTED if is_ahead or has_members else GroupStage.COPIED
         else:
             stage = GroupStage.MOVED
