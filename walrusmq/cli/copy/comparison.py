@@ -5,7 +5,6 @@ even if new records have taken the lost ones' offsets. ``--verify`` compares all
 """
 
 import hashlib
-import math
 from collections.abc import Collection
 from contextlib import aclosing
 
@@ -20,6 +19,8 @@ from walrusmq.cli.copy.sides import Log, SideFailed
 WIDENING = 16
 """The search for the target's last record goes back by this factor each time."""
 DIGEST_BYTES = 16
+MAX_DIGESTS = MAX_KEYS_BYTES // 2 // (KEY_OVERHEAD_BYTES + 2 * DIGEST_BYTES)
+"""How many keys of one side are held in memory."""
 
 
 async def check_seams(job: Job, copies: Collection[PartitionCopy]) -> None:
@@ -86,14 +87,34 @@ async def _compare_seam(job: Job, copy: PartitionCopy, seam: Seam, start: int) -
     if not is_due and found is None:
         return
 
-    # Compaction removes records on each side, but leaves no such jump as a restore does.
     is_compacted = await settings.is_compacted(job, where.topic)
-    gaps = await copy.theirs.gaps()
-    is_in_jump = any(first <= seam.offset < after and after - first >= JUMP_OFFSETS for first, after in gaps)
-    if is_due and (is_in_jump or not is_compacted):
+    if is_due and not (is_compacted and await _is_compacted_away(copy, seam)):
         raise Diverged(f"{where} on the {source.name} has lost copied records, up to offset {seam.offset}")
     if found is not None and not is_compacted:
         raise Diverged(f"{where} on the {target.name} lacks the {source.name}'s record at offset {found.offset}")
+
+
+async def _is_compacted_away(copy: PartitionCopy, seam: Seam) -> bool:
+    """Whether compaction explains why the source lacks a seam's record.
+
+    A jump, as after a restore, also covers the emptied segments before it. So each key that was copied from the jump's
+    offsets needs a later record on the source, or none at all if it was deleted.
+    """
+    gaps = await copy.theirs.gaps()
+    first, after = next(((first, after) for first, after in gaps if first <= seam.offset < after), (0, 0))
+    if after - first < JUMP_OFFSETS:
+        return True
+
+    is_lost: dict[bytes, bool] = {}
+    async for record in copy.ours.records(await copy.ours.start(copy.chain.forth(first)), copy.target_end):
+        is_lost[_digest(record.key)] = record.value is not None
+        if len(is_lost) > MAX_DIGESTS:
+            return False
+
+    async for record in copy.theirs.records(await copy.theirs.start(), await copy.theirs.stable_end()):
+        if (key := _digest(record.key)) in is_lost:
+            is_lost[key] = record.offset < first
+    return not any(is_lost.values())
 
 
 async def verify(job: Job, name: str, copies: Collection[PartitionCopy]) -> list[str]:
@@ -165,7 +186,6 @@ async def _last_records(
 
     Returns None if the keys don't fit in memory.
     """
-    most_keys = math.ceil(MAX_KEYS_BYTES / 2 / (KEY_OVERHEAD_BYTES + 2 * DIGEST_BYTES))
     last: dict[bytes, bytes | None] = {}
 
     async for record in log.records(copied.start, await log.stable_end(), skipped):
@@ -173,7 +193,7 @@ async def _last_records(
         if int.from_bytes(key) % parts == part:
             content = b"" if record.value is None else _digest((record.timestamp, record.value, record.headers))
             last[key] = content if record.offset < copied.stop else None
-        if len(last) > most_keys:
+        if len(last) > MAX_DIGESTS:
             return None
     return last
 
