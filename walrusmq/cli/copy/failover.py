@@ -30,6 +30,9 @@ async def fail_over(job: Job) -> bool:
     if missing or not topics:
         raise Failed(f"the target has no copy of {missing[0] if missing else 'such a topic'} from this source")
 
+    for line in await selection.find_typos(job.target):
+        job.progress.notify(line)
+
     due = [topic for topic, mirror in topics.items() if mirror or topic.state.stage is not Stage.PROMOTED]
     for topic in due:
         topic.adopt()

@@ -23,6 +23,7 @@ from walrusmq.runtime.text.plurals import counted
 
 SHARE = "share"
 STREAMS = "streams"
+NO_SUCH_GROUP = "the source has no such group. Check the name after --group"
 IS_USED = HAS_MEMBERS | {ErrorCode.NON_EMPTY_GROUP}
 
 
@@ -101,7 +102,9 @@ class Groups:
             if group.commits or group.problem or (is_final and group.is_active):
                 found[name] = group
             elif self._names:
-                found[name] = group._replace(problem="it has no offsets in these topics on the source")
+                is_known = name in listing.protocols or listing.gap
+                problem = "it has no offsets in these topics on the source" if is_known else NO_SUCH_GROUP
+                found[name] = group._replace(problem=problem)
 
         await for_each(self._names or listing.protocols, read_one)
         return found

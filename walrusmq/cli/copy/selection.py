@@ -24,6 +24,7 @@ class Selection:
         self.patterns = [word for word in words if "*" in word or "?" in word]
         self.excluded = [*excluded]
         self.is_all = ALL in words
+        self._stated = excluded
 
     @property
     def names(self) -> list[str]:
@@ -47,6 +48,12 @@ class Selection:
 
         listed = await side.topics() if self.patterns else {}
         return {name: topic for name, topic in listed.items() if not topic.is_internal and self.matches(name)} | named
+
+    async def find_typos(self, side: Side) -> list[str]:
+        """What to say of each exclusion that matches none of a cluster's topics."""
+        names = await side.topics() if self.patterns and self._stated else ()
+        idle = (each for each in self._stated if names and not any(fnmatchcase(name, each) for name in names))
+        return [f"--exclude {pattern} matches no topic of the {side.name}" for pattern in idle]
 
     async def may_miss_topics(self, side: Side) -> bool:
         """A listing leaves out what the user may not describe. So ask for a made-up topic that would match."""

@@ -30,7 +30,6 @@ AT_ONCE = 1_000
 """How many partitions of a topic write to the journal at a time. Their records share a batch."""
 HOLD_S = 30.0
 """With --follow: how long a topic is left to another run after its last sign of life."""
-KEEP_IT = "The target may have the only copy of some records, which --verify finds out. --exclude leaves the topic out"
 SPOILT = "spoilt"
 """0.14.0 stored this as `Waypoint.origin`, for a partition with wrong records."""
 
@@ -165,8 +164,10 @@ class TopicCopy:
                 await self._store_divergence(failure.fact)
 
     def _advice(self) -> str:
+        hint = "" if self._job.options.verify else ", which --verify finds out"
+        advice = f"The target may have the only copy of some records{hint}. --exclude leaves the topic out"
         can_open = self.chains and self.state.stage is not Stage.PROMOTED
-        return f"{KEEP_IT}, and --failover promotes it as it is" if can_open else KEEP_IT
+        return f"{advice}, and --failover promotes it as it is" if can_open else advice
 
     async def _store_divergence(self, fact: str) -> None:
         """Even --check does this."""

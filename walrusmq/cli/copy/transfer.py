@@ -85,6 +85,9 @@ class Transfer:
             nothing = f"no topic of the source matches {', '.join(self._selection.patterns)}"
             raise Failed(next(iter((await self.find_orphans()).values()), nothing))
 
+        for line in await self._selection.find_typos(source):
+            self.job.progress.notify(line)
+
     async def find_orphans(self) -> dict[str, str]:
         """What to say of each of this source's mirrors whose topic it doesn't have. Other mirrors are only noted."""
         job = self.job
