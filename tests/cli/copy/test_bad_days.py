@@ -55,7 +55,7 @@ def test_a_source_that_has_lost_copied_records_has_diverged(source, target, copi
     for words in (["--promote", "--allow-differences"], ["--check", "--allow-differences"], ["--verify"]):
         code, said = copier("t", *words)
         assert (code, "may have the only copy" in said, "delete" in said) == (1, True, False), said
-    assert "has records that the source lacks, so keep it" in said
+    assert ("has records that the source lacks, so keep it" in said, "finds out" in said) == (True, False)
     assert (target.values(), target.is_mirror(), committed(target.address, "g")) == ([*"abcd"], True, None)
 
     code, said = copier("t", "--failover", "--yes")
@@ -117,25 +117,57 @@ def test_the_advice_for_a_jump_that_the_target_cannot_make_brings_all_records(so
 
 
 @MODES
-def test_it_says_that_the_target_keeps_what_the_source_has_purged(source, target, copier, options):
+@pytest.mark.parametrize("words", [(), ("--promote",)])
+def test_records_that_the_source_has_purged_are_named_but_are_no_difference(source, target, copier, options, words):
     source.send("ab")
-    assert "has deleted" not in copier("t", *options)[1]
+    assert "has deleted" not in copier("t", *options, *words)[1]
     delete_records(source.address, "t", 1)
 
-    code, said = copier("t", "--check")
-    assert (code, "t on the target keeps records that the source has deleted" in said) == (0, True)
+    result = copier.check("t", "--verify")
+    assert (result["is_ready"], result["topics"][0]["keeps_older_records"]) == (True, True)
+    assert "t on the target keeps records that the source has deleted" in result["notes"][0]
+    assert target.values() == [*"ab"]
 
 
-def test_a_compacted_source_has_diverged_after_a_restore_too(source, copier):
+def test_the_records_from_before_a_move_are_not_taken_for_purged_ones_on_the_way_back(source, target, copier):
+    source.send("ab")
+    assert copier("t", "--promote")[0] == 0
+    target.send("c")
+    assert "has deleted" not in copier.back("t", "--renumber")[1]
+
+    delete_records(target.address, "t", 1)
+    assert "has deleted" in copier.back("t")[1]
+
+
+def test_a_lossless_restore_is_no_divergence_though_compaction_removes_the_last_copied_record(source, target, copier):
+    eager = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
+    with Admin(source.address) as admin:
+        admin.create_topic("t", partitions=1, configs=eager)
+    source.send("a")
+    assert main(["rollover", "t", "--bootstrap", source.address]) == 0
+    source.send("b", acks=1)  # or its empty batch would stay, and with it the segment
+    assert copier("t", "--renumber")[0] == 0
+    source.back_up()
+    source.restore()
+
+    source.send("b")
+    with Admin(source.address) as admin:
+        eventually(lambda: source.send("c") and all(each.first_offset != 1 for each in admin.describe_segments("t")))
+    code, said = copier("t", "--promote")
+    assert code == 0, said
+
+
+@pytest.mark.parametrize(("lost", "later"), [("c", "x"), ("cd", "d"), ("a", "x")])
+def test_a_compacted_source_has_diverged_after_a_restore_too(source, copier, lost, later):
     with Admin(source.address) as admin:
         admin.create_topic("t", partitions=1, configs={"cleanup.policy": "compact"})
     source.send("ab")
     source.back_up()
-    source.send("c")
+    source.send(lost)
     assert copier("t", "--renumber")[0] == 0
 
     source.restore()
-    source.send("x")
+    source.send(later)
     assert copier.check("t")["topics"][0]["state"] == "diverged"
 
 
@@ -192,6 +224,23 @@ def test_a_mistyped_name_promotes_nothing(source, target, copier, how):
 
     code, said = copier("t", "typo", how, "--yes")
     assert (code, "typo" in said, target.is_mirror()) == (1, True, True)
+
+
+@pytest.mark.parametrize("how", [(), ("--check",), ("--failover", "--yes")])
+def test_an_exclusion_that_matches_no_topic_is_named(source, copier, how):
+    for topic in ("t", "other"):
+        source.send("a", topic)
+    assert copier("--all")[0] == 0
+
+    said = copier("t*", "--exclude", "typo", "--exclude", "oth*", *how)[1]
+    assert ("--exclude typo matches no topic" in said, "oth*" in said) == (True, False)
+
+
+@pytest.mark.parametrize("words", [("t",), ("t", "--promote"), ("--check",)])
+def test_a_mistyped_group_is_named(source, copier, words):
+    source.send("a")
+    code, said = copier(*words, "--group", "typo")
+    assert (code, "the source has no such group" in said, "group typo" in said) == (1, True, True), said
 
 
 @MODES

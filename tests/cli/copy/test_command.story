@@ -213,7 +213,7 @@ $ copy t --to 127.0.0.1:19099 --check
 | don't switch yet: 3 differences
 = exit 1 after 2 s
 $ copy t --to 127.0.0.1:19099 --check --json
-| {"is_ready": false, "topics": [{"topic": "t", "state": "copied", "lag": 2, "open_transactions": ["till"], "writers": [], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1"]}], "groups": [{"group": "billing", "has_moved": false, "lag": 0, "readers": ["biller at 127.0.0.1"], "differences": ["it still has members on the source. Stop them, and run this again"]}], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1", "group billing isn't up to date: it still has members on the source. Stop them, and run this again"], "notes": ["shop at 127.0.0.1, till at 127.0.0.1 has lately written to t, and is still connected to the source"]}
+| {"is_ready": false, "topics": [{"topic": "t", "state": "copied", "lag": 2, "open_transactions": ["till"], "writers": [], "keeps_older_records": false, "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1"]}], "groups": [{"group": "billing", "has_moved": false, "lag": 0, "readers": ["biller at 127.0.0.1"], "differences": ["it still has members on the source. Stop them, and run this again"]}], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1", "group billing isn't up to date: it still has members on the source. Stop them, and run this again"], "notes": ["shop at 127.0.0.1, till at 127.0.0.1 has lately written to t, and is still connected to the source"]}
 = exit 1 after 2 s
 $ copy --to 127.0.0.1:19099 --check -g billing
 | GROUP    STATE          LAG  READERS ON THE SOURCE
@@ -238,7 +238,7 @@ $ copy t --to 127.0.0.1:19099 --verify
 |
 | note: the source has all records of t, so you may delete it on the target, and copy it again
 | note: shop at 127.0.0.1 has lately written to t, and is still connected to the source
-| difference: t-0 on the source has lost the records from offset 2 on. The target may have the only copy of some records, which --verify finds out. --exclude leaves the topic out, and --failover promotes it as it is
+| difference: t-0 on the source has lost the records from offset 2 on. The target may have the only copy of some records. --exclude leaves the topic out, and --failover promotes it as it is
 | don't switch yet: 1 difference
 = exit 1 after 2 s
 >>> target.delete_topic("t")

@@ -36,7 +36,7 @@ class Site:
 
     def start(self) -> None:
         async def serve() -> None:
-            node = Node(settings(self._data, listen=self.address, **SMALL))
+            node = Node(settings(self._data, listen=self.address, log_cleaner_backoff_ms=100, **SMALL))
             try:
                 await node.start()
             finally:

@@ -63,7 +63,8 @@ async def copy(**given: Any) -> int:
 
     Either may be any Kafka cluster. A TOPIC may have the wildcards * and ?. Records keep their partitions, offsets,
     timestamps and headers. Each group resumes at the same record. After an interruption, run the same command again:
-    no record is lost or doubled. It exits with 0 only if the target gives the same results as the source.
+    no record is lost or doubled. It exits with 0 only if the target has all that the source has now. Records that the
+    source has purged or expired since their copy may stay on the target, and are named.
     """
     from walrusmq.cli.copy.job import Options
     from walrusmq.cli.copy.run import run

@@ -8,11 +8,13 @@ from walrusmq.cli.copy import late_records, settings
 from walrusmq.cli.copy.comparison import verify
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.settings import RetentionPolicy
-from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.sides import Side, SideFailed, tolerating
 from walrusmq.cli.copy.states import Stage
 from walrusmq.cli.copy.topic_copy import TopicCopy
+from walrusmq.cli.copy.translation import Translation
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.raw_batches import Offsets
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted, first_few
 from walrusmq.runtime.timing import clocks
 
@@ -32,6 +34,8 @@ class TopicReport:
     """How many offsets the source has that aren't copied."""
     open_transactions: list[str] = field(default_factory=list)
     writers: list[str] = field(default_factory=list)
+    keeps_older_records: bool = False
+    """Whether the target has records from before the source's first offsets. They are no difference."""
     differences: list[str] = field(default_factory=list)
 
 
@@ -73,8 +77,23 @@ async def inspect(job: Job, topic: TopicCopy, report: TopicReport) -> None:
     report.differences += [
         f"an open transaction holds back the rest of {where}, from offset {offset}" for where, offset in held.items()
     ]
+    report.keeps_older_records = await _keeps_older_records(job, topic, starts)
+    if report.keeps_older_records:
+        job.progress.notify(f"{name} on the target keeps records that the source has deleted since their copy")
     if job.options.verify and topic.copies:
         report.differences += await verify(job, name, topic.copies)
+
+
+async def _keeps_older_records(job: Job, topic: TopicCopy, their_starts: Offsets) -> bool:
+    """A purge can't be told from retention, and the target may have the only copy. So such records are only named."""
+    translation = Translation(topic)
+    starts = await job.target.starts(copy.where for copy in topic.copies)
+    for copy in topic.copies:
+        end = translation.of(copy.where, their_starts[copy.where]).offset or 0
+        with tolerating(ErrorCode.OFFSET_OUT_OF_RANGE):  # they have just expired there too
+            if await copy.ours.has_records(starts[copy.where], end):
+                return True
+    return False
 
 
 def _first_missing(topic: TopicCopy) -> dict[TopicPartition, int]:
@@ -135,10 +154,6 @@ async def _inspect_copied(job: Job, topic: TopicCopy, report: TopicReport, their
     report.differences += [
         copy.hole_in_words(*copy.hole[:2]) for copy in topic.copies if copy.hole and starts[copy.where] < copy.hole[2]
     ]
-    if not job.options.follow and any(
-        starts[where] < min(copy.chain.forth(their_starts[where]), copy.target_end) for where, copy in copies.items()
-    ):
-        job.progress.notify(f"{topic.name} on the target keeps records that the source has deleted since their copy")
 
     # Retention removes whole segments, so the target may be first to drop records that have expired on both.
     policy, our_policy = RetentionPolicy.of(theirs), RetentionPolicy.of(ours)
