@@ -28,9 +28,9 @@ def test_a_producer_that_moves_early_waits_until_ctrl_c(source, target, copier, 
     source.send("t", "a")
     follower = copier.follow("t", *options)
 
-    for words in (["topics", "describe", "t"], ["doctor"]):
+    for words, is_named in ((["topics", "describe", "t"], True), (["doctor"], False)):
         assert main([*words, "-b", target.bootstrap_servers]) == 0
-        assert f"a mirror of {source.bootstrap_servers}, last fed " in "".join(capsys.readouterr())
+        assert (f"a mirror of {source.bootstrap_servers}, last fed " in "".join(capsys.readouterr())) == is_named
 
     with Producer(target.bootstrap_servers) as producer:
         producer.enqueue("t", "early")
