@@ -14,7 +14,6 @@ from interop.compat.rotation import PATIENCE_S, PIPES, SETTINGS
 from support.processes.clusters import ClusterOfProcesses
 from support.processes.patient_nodes import patient_cluster
 
-from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_rollovers
 from walrusmq.client import Admin, Producer
 from walrusmq.metrics.catalogue import BYTES_FETCHED
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -115,7 +114,7 @@ class Trial:
 
 async def rotate(admin: Admin, topics: list[str]) -> None:
     for topic in topics:
-        refusals = [each.error_message async for each in refused_rollovers(admin, topic, list(range(PARTITIONS)))]
+        refusals = await admin.roll_over(topic)
         assert not refusals
 
 
@@ -129,7 +128,7 @@ async def find_replica_in_rack(admin: Admin, topic: str) -> int:
 async def run_trial(nodes: ClusterOfProcesses, commands: dict[str, list[str]], rotations: int) -> None:
     topics = list(commands)
     async with AsyncExitStack() as stack:
-        admin = await stack.enter_async_context(Admin(nodes.bootstrap, request_timeout_ms=2 * TIMEOUT_MS))
+        admin = await stack.enter_async_context(Admin(nodes.bootstrap, request_timeout_ms=40_000))
         for topic in topics:
             await admin.create_topic(topic, partitions=PARTITIONS)
         producer = await stack.enter_async_context(Producer(nodes.bootstrap, transactional_id="writer"))

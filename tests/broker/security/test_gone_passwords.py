@@ -183,7 +183,7 @@ async def test_a_listed_user_goes_with_its_line_unless_it_has_got_a_password_in_
 @pytest.mark.parametrize("value", ["SCRAM-SHA512", "OAUTHBEARER", "", "SCRAM-SHA-256,GSSAPI"])
 async def test_mechanisms_that_cannot_apply_are_refused_at_run_time(tmp_path, value):
     async with node_with_logins(tmp_path) as node, Admin(node.bootstrap_servers, **ADA) as admin:
-        await change_settings(None, {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}, admin)
+        await admin.alter_node_configs({"sasl.enabled.mechanisms": "SCRAM-SHA-256"})
         with pytest.raises(Failed, match="must be a list of"):
             await change_settings(None, {"sasl.enabled.mechanisms": value}, admin)
         assert node.services.logins.rules.mechanisms == ("SCRAM-SHA-256",)

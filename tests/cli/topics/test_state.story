@@ -56,7 +56,7 @@ $ state t
 = exit 1
 
 ## A rollover reports each partition that was refused
->>> start(); topic("t", 3); limit("topics.rollover.PARTITIONS_AT_ONCE", 2)
+>>> start(); topic("t", 3); patch.setattr("walrusmq.client.admin.placement.ROLLOVERS_AT_ONCE", 2)
 >>> def asked_for(request):
 ...     named = [(part.partition_index, part.replicas) for part in request.topics[0].partitions]
 ...     return named, request.to_next_node, request.to_automatic, request.timeout_ms

@@ -23,7 +23,6 @@ from support.processes.clusters import ClusterOfProcesses
 from support.processes.patient_nodes import patient_cluster
 from support.timing.long_leases import LONG_LEASES
 
-from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_rollovers
 from walrusmq.client import Admin
 from walrusmq.metrics.kafka_names import GROUP_GENERATION
 
@@ -81,7 +80,7 @@ class Trial:
     async def run(self) -> None:
         """Raises Missing."""
         # As in `walrusmq rollover`, the client must wait longer than the time that its request gives the broker.
-        async with Admin(self._nodes.bootstrap, request_timeout_ms=2 * TIMEOUT_MS) as admin:
+        async with Admin(self._nodes.bootstrap, request_timeout_ms=40_000) as admin:
             await admin.create_topic(self._topic, partitions=1)
             async with self._started("produce") as producer, self._started("consume") as consumer:
                 feeding = asyncio.create_task(self._feed(producer))
@@ -101,7 +100,7 @@ class Trial:
         generation = await self._generation()
         self._arrivals_s = [time.monotonic()]
         for _ in range(ROTATIONS):
-            refusals = [each.error_message async for each in refused_rollovers(admin, self._topic, [0])]
+            refusals = await admin.roll_over(self._topic, partitions=[0])
             require(not refusals, f"a rotation was refused: {refusals}")
             await asyncio.sleep(ROTATION_S)
         await self._catch_up()

@@ -6,6 +6,7 @@ from typing import Any
 
 from walrusmq import Acl, AclFilter
 from walrusmq.client import Admin, Consumer, Producer, TopicPartition
+from walrusmq.client.admin import RestorableTopic
 from walrusmq.client.share.consumer import ShareConsumer
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
@@ -74,10 +75,15 @@ CALLS: dict[type, dict[str, Callable[[Any], Awaitable[object]]]] = {
                 *("find_offsets", "describe_group", "group_offsets", "delete_group"),
                 *("describe_transaction", "abort_transaction", "delete_user"),
                 *("share_group_offsets", "describe_group_configs"),
+                *("list_restore_points", "erase_restore_points", "roll_over", "balance_topic"),
             )
         },
         **{name: getattr(Admin, name) for name in ("list_transactions", "list_users", "list_acls", "list_quotas")},
         "delete_group_offsets": lambda admin: admin.delete_group_offsets("g", "t"),
+        "delete_records": lambda admin: admin.delete_records("t", {0: 0}),
+        "restore_topic": lambda admin: admin.restore_topic(RestorableTopic(name="t")),
+        "alter_node_configs": lambda admin: admin.alter_node_configs({"slow.request.ms": None}),
+        "remove_node": lambda admin: admin.remove_node(9),
         "list_clients": Admin.list_clients,
         "list_rebalances": lambda admin: admin.list_rebalances("g"),
         "find_times": lambda admin: admin.find_times({WHERE: (0, 1)}),

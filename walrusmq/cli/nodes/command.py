@@ -2,29 +2,23 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
-from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, Group, json_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.client.network.servers import Servers
-from walrusmq.findings.cluster import UP
-from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
-from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
 RESPONSE_TIMEOUT_MS = 45_000
-"""A node that is asked to remove another one may take 30 seconds."""
-RETRY_S = 1.0
-"""How often to ask for the progress of a removal."""
-VERSION = 0
+"""A node that is asked to remove or drain another one may take 30 seconds."""
 SET_EXAMPLES = """
     walrusmq node set slow.request.ms 100
     walrusmq node set log.retention.ms 7d
@@ -89,7 +83,6 @@ async def set_(setting: str, value: str | None, reset: bool, yes: bool, as_json:
     """
     from walrusmq.broker.settings.sources import is_secret_name
     from walrusmq.broker.settings.value_types import HIDDEN
-    from walrusmq.cli.nodes.drain import change_settings
     from walrusmq.cli.nodes.setting_changes import warn_of_change
     from walrusmq.cli.topics.command import plain_value
     from walrusmq.client.admin.admin import Admin
@@ -104,7 +97,8 @@ async def set_(setting: str, value: str | None, reset: bool, yes: bool, as_json:
         doubts = Doubts(yes=yes)
         await warn_of_change(admin, setting, value, doubts)
         doubts.settle(f"{'Reset' if reset else 'Set'} {setting} anyway?")
-        await change_settings(None, {setting: value}, admin)
+        with in_brokers_words():
+            await admin.alter_node_configs({setting: value})
     value = HIDDEN if value is not None and is_secret_name(setting) else value
     show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
 
@@ -153,10 +147,9 @@ async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, boo
     """
     from walrusmq.client.admin.admin import Admin
 
-    request = UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records)
     try:
         async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
-            await remove_node(request, admin, Doubts(yes=yes), as_json=as_json)
+            await remove_node(node_id, admin, Doubts(yes=yes), lose_records=lose_records, as_json=as_json)
     except asyncio.CancelledError:  # by a signal
         click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
         raise
@@ -191,11 +184,10 @@ def recover(
     return recover(data_dir, config, lost, is_moved=moved, is_sure=yes, as_json=as_json)
 
 
-async def remove_node(request: UnregisterBrokerRequest, admin: Admin, doubts: Doubts, *, as_json: bool) -> None:
+async def remove_node(node_id: int, admin: Admin, doubts: Doubts, *, lose_records: bool, as_json: bool) -> None:
     """Ask until the node is removed, and show the progress. Raises Failed or Abort."""
     from walrusmq.cli.nodes.removals import warn_of_removal
 
-    node_id = request.broker_id
     question = DescribeClusterRequest(include_details=True, include_copies=True, removed_nodes=[node_id])
     cluster = await walrusmq_cluster(admin, request=question)
     nodes = {node.node_id: node for node in cluster.details}
@@ -205,34 +197,5 @@ async def remove_node(request: UnregisterBrokerRequest, admin: Admin, doubts: Do
     await warn_of_removal(admin, nodes[node_id], cluster, doubts)
     doubts.settle(f"Remove node {node_id} anyway?")
 
-    staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
-    reported = ""
-    while True:
-        response = await _ask_to_remove(request, admin, staying)
-        if response.error_code != ErrorCode.REASSIGNMENT_IN_PROGRESS:
-            break
-
-        if response.error_message != reported:
-            reported = response.error_message or ""
-            tell(reported, err=as_json)
-        await asyncio.sleep(RETRY_S)
-
-    if response.error_code:
-        raise Failed(refusal(response.error_code, f"removing node {node_id}", response.error_message))
-
-
-async def _ask_to_remove(
-    request: UnregisterBrokerRequest, admin: Admin, staying: Sequence[int]
-) -> UnregisterBrokerResponse:
-    """Send the request to a node that stays in the cluster, since the removed node may stop before it can answer."""
-    from walrusmq.client.errors import ConnectError
-
-    problem = None
-    for node in staying or (request.broker_id,):
-        try:
-            response: UnregisterBrokerResponse = await admin.ask(request, node=node, version=VERSION)
-            return response
-        except ConnectError as error:
-            problem = error
-    assert problem is not None
-    raise problem
+    with in_brokers_words():
+        await admin.remove_node(node_id, lose_records=lose_records, on_progress=partial(tell, err=as_json))

@@ -9,21 +9,12 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.nodes.listing import walrusmq_nodes
-from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, show_result
-from walrusmq.cli.topics.rollover import refused_rollovers
-from walrusmq.client.errors import the_one
+from walrusmq.cli.parsing.commands import Failed, in_brokers_words, show_result
 from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.findings.cluster import UP
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     TopicRequest,
-)
-from walrusmq.protocol.messages.incremental_alter_configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
 )
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing.backoff import Backoff
@@ -31,10 +22,6 @@ from walrusmq.runtime.timing.backoff import Backoff
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
-VERSION = 0
-BROKER = 4
-SET = 0
-DELETE = 1
 SETTING = "node.draining"
 COORDINATORS_TOPICS = ("__consumer_offsets", "__transaction_state")
 RETRY_S = 1.0
@@ -91,9 +78,11 @@ async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> Asyn
 
         was_refused = False
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
-            async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
+            with in_brokers_words():
+                refusals = await admin.roll_over(topic, partitions=[index for _, index in partitions])
+            for index, refusal in refusals.items():
                 was_refused = True
-                yield f"{topic}/{refused.partition_index} is still there ({refused.error_message})"
+                yield f"{topic}/{index} is still there ({refusal.message})"
 
         if was_refused:
             await backoff.sleep()
@@ -131,27 +120,9 @@ async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> Non
         raise Failed(f"node {node_id} is {node.state}: only a live node can hand over what it leads")
     if is_draining and not any(other.state == "live" for other in nodes.values() if other is not node):
         raise Failed(f"no other node could take over from node {node_id}")
-    await change_settings(node_id, {SETTING: "true" if is_draining else None}, admin)
 
-
-async def change_settings(node_id: int | None, values: dict[str, str | None], admin: Admin) -> None:
-    """Change settings of one node, or of all. A value of None resets its setting. Raises Failed."""
-    changes = [
-        AlterableConfig(name=name, config_operation=DELETE if value is None else SET, value=value)
-        for name, value in values.items()
-    ]
-    name = "" if node_id is None else str(node_id)
-    request = IncrementalAlterConfigsRequest(
-        resources=[AlterConfigsResource(resource_type=BROKER, resource_name=name, configs=changes)]
-    )
-
-    brokers = (await admin.describe_cluster()).nodes
-    asked = None if len(brokers) == 1 else node_id  # the only broker may be a gateway, which forwards the request
-    response: IncrementalAlterConfigsResponse = await admin.ask(request, node=asked, version=VERSION)
-
-    outcome = the_one(response.responses, "changing the setting")
-    if outcome.error_code:
-        raise Failed(refusal(outcome.error_code, "changing the setting", outcome.error_message))
+    with in_brokers_words():
+        await admin.alter_node_configs({SETTING: "true" if is_draining else None}, node=node_id)
 
 
 async def _led_by(node_id: int, admin: Admin) -> set[Partition]:

@@ -5,8 +5,8 @@ import gc
 import inspect
 import os
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import click
@@ -43,6 +43,18 @@ class Failed(click.ClickException):
         context = click.get_current_context(silent=True)
         self.command = context.command_path.rstrip() if context else "walrusmq"  # an inner context may have no name
         self.reach = options_to_reach(context)
+
+
+@contextmanager
+def in_brokers_words() -> Iterator[None]:
+    """Turn a BrokerError into `Failed`, for requests whose refusals WalrusMQ explains in full."""
+    from walrusmq.cli.output.explanations import refusal
+    from walrusmq.client.errors import BrokerError
+
+    try:
+        yield
+    except BrokerError as error:
+        raise Failed(refusal(error.code, error.what, error.message)) from None
 
 
 class Formatter(click.HelpFormatter):

@@ -36,7 +36,6 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: Serve
     from walrusmq.cli.nodes.removals import find_shortage
     from walrusmq.client.admin.admin import Admin
     from walrusmq.findings.cluster import UP
-    from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
     async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
         removed: set[int] = set()
@@ -57,7 +56,7 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: Serve
                 raise Failed(f"{shortage}. No pod is removed: {advice}")
 
             node = min(surplus, key=lambda node: node.state in UP)  # dead voters go first
-            await remove_node(UnregisterBrokerRequest(broker_id=node.node_id), admin, Doubts(yes=True), as_json=False)
+            await remove_node(node.node_id, admin, Doubts(yes=True), lose_records=False, as_json=False)
             tell(f"node {node.node_id} ({node.host}) is removed")
             removed.add(node.node_id)
             asked = staying[0].node_id if staying else None  # not the removed node, which is stopping

@@ -6,13 +6,11 @@ import click
 
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import described, walrusmq_nodes
-from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result, tell
-from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_changes
+from walrusmq.cli.parsing.commands import command, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.topics.state import partitions_of
+from walrusmq.client.errors import BrokerError
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -34,7 +32,7 @@ async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, boots
     if bool(topics) == takes_all:
         raise click.UsageError("either name the topics, or give --all")
 
-    async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
+    async with Admin(bootstrap) as admin:
         await walrusmq_nodes(admin)
         copies = (await described(admin)).copies
 
@@ -49,10 +47,12 @@ async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, boots
 
 async def _release(admin: Admin, topic: str, *, may_be_pinned: bool) -> bool:
     """Hand a topic's partitions to the balancer. Returns False if it is pinned. Raises Failed."""
-    indexes = [partition.partition_index for partition in await partitions_of(topic, admin, sealed_segment_limit=0)]
-    request = AlterPartitionReassignmentsRequest(to_automatic=True)
-    refused = [outcome async for outcome in refused_changes(admin, request, topic, indexes, f"balancing {topic}")]
-
-    if refused and not (may_be_pinned and refused[0].error_code == ErrorCode.POLICY_VIOLATION):
-        raise Failed(refusal(refused[0].error_code, f"balancing {topic}", refused[0].error_message))
-    return not refused
+    await partitions_of(topic, admin, only=0, sealed_segment_limit=0)  # names a topic that doesn't exist
+    with in_brokers_words():
+        try:
+            await admin.balance_topic(topic)
+        except BrokerError as error:
+            if may_be_pinned and error.code is ErrorCode.POLICY_VIOLATION:
+                return False
+            raise
+    return True

@@ -1,6 +1,5 @@
 """The work of ``walrusmq topics purge``: find the records that would go, and delete exactly those."""
 
-from collections import defaultdict
 from datetime import datetime
 from typing import NamedTuple
 
@@ -8,16 +7,11 @@ from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.cli.topics.old_records import find_end_of_old
 from walrusmq.cli.topics.setting_effects import POLICY, PROTECTION, is_protected, readable_configs
 from walrusmq.client.admin.admin import Admin, TopicDescription
-from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.counting import Span
 from walrusmq.client.offsets.lookups import timestamp_of
 from walrusmq.findings.wording import command
-from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
-from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-
-#: On a full disk, each partition may have to wait until those before it have freed some room.
-DELETE_TIMEOUT_S = 60
 
 
 class Purge(NamedTuple):
@@ -78,34 +72,10 @@ async def _refuse_kept_topic(admin: Admin, name: str) -> None:
 
 
 async def delete_records(admin: Admin, purge: Purge) -> None:
-    """Ask each partition's leader, and follow leaders that move. Raises ClientError."""
-    cluster = admin._cluster
-    pending = dict(purge.starts)
-
-    async def ask(leader: int, partitions: list[DeleteRecordsPartition]) -> None:
-        topics = [DeleteRecordsTopic(name=purge.topic, partitions=partitions)]
-        request = DeleteRecordsRequest(topics=topics, timeout_ms=DELETE_TIMEOUT_S * 1000)
-        response = await cluster.ask_node(leader, request, wait_s=DELETE_TIMEOUT_S)
-
-        codes = {result.partition_index: result.error_code for topic in response.topics for result in topic.partitions}
-        for index in (partition.partition_index for partition in partitions):
-            if code := codes.get(index, ErrorCode.UNKNOWN_SERVER_ERROR):
-                raise BrokerError(code, f"purging {TopicPartition(purge.topic, index)}")
-            del pending[index]
-
-    async def attempt() -> None:
-        await cluster.refresh({purge.topic})
-        by_leader = defaultdict(list)
-        for index, offset in pending.items():
-            leader = await cluster.leader(purge.topic, index)
-            by_leader[leader].append(DeleteRecordsPartition(partition_index=index, offset=offset))
-
-        for leader, partitions in by_leader.items():
-            await ask(leader, partitions)
-
+    """Carry out the plan, and say if only a part of it has worked. Raises ClientError."""
     try:
-        await cluster.retry(f"purging {purge.topic}", attempt, RETRIABLE_CODES)
-    except ClientError:
-        if len(pending) < len(purge.starts):
-            tell(f"Only some partitions of {purge.topic} were purged.", err=True)
+        await admin.delete_records(purge.topic, purge.starts)
+    except ClientError as error:
+        for note in getattr(error, "__notes__", ()):
+            tell(note, err=True)
         raise

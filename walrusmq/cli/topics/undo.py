@@ -6,53 +6,20 @@ from datetime import UTC, datetime
 from operator import attrgetter
 from typing import Any
 
-from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, in_brokers_words, show_result, tell
+from walrusmq.client.admin import DeletedRecords, RestorableTopic, RestorePoints
 from walrusmq.client.admin.admin import Admin
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.findings.wording import command
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.delete_topics import (
-    ERASE,
-    LIST,
-    RESTORE,
-    DeletedRecords,
-    DeleteTopicsRequest,
-    RestorableTopic,
-    UndoRequest,
-    UndoResponse,
-)
 from walrusmq.runtime.text.plurals import counted
 
-DELETE_TOPICS = 20
-VERSION = 6
-TIMEOUT_MS = 10_000
 SAME_PURGE_MS = 60_000
 """A purge asks one leader after another. The partitions' deletions within this time count as one."""
 MAX_SHOWN_PARTITIONS = 10
 LAST_SHOWN_MS = 253_370_764_800_000
 """The start of the year 9999."""
-
-
-async def _send(admin: Admin, request: UndoRequest) -> UndoResponse | None:
-    """None from a broker that has no restore points. Raises ClientError."""
-    cluster = admin._cluster
-    connection = await cluster.retry("asking for restore points", cluster.any_connection)
-    if not connection.offers(DELETE_TOPICS, VERSION):
-        return None
-    return (await admin.ask(DeleteTopicsRequest(undo=request, timeout_ms=TIMEOUT_MS), version=VERSION)).undo
-
-
-async def _ask(admin: Admin, request: UndoRequest) -> UndoResponse:
-    response = await _send(admin, request)
-    if response is None:
-        raise Failed("this broker keeps no restore points: they need WalrusMQ 0.15.0 or later")
-    if response.error_code == ErrorCode.TOPIC_ALREADY_EXISTS:
-        raise Failed(_taken_name(request.restored, request.name))
-    if response.error_code:
-        raise Failed(refusal(response.error_code, "using restore points", response.error_message))
-    return response
 
 
 def _taken_name(topic: RestorableTopic, name: str) -> str:
@@ -67,12 +34,13 @@ def _taken_name(topic: RestorableTopic, name: str) -> str:
     )
 
 
-async def find_points(admin: Admin, name: str) -> UndoResponse:
+async def find_points(admin: Admin, name: str) -> RestorePoints:
     """What can be restored under a name, or under any if that is empty. Raises Failed."""
-    return await _ask(admin, UndoRequest(action=LIST, name=name))
+    with in_brokers_words():
+        return await admin.list_restore_points(name)
 
 
-def choose(found: UndoResponse, name: str, at_ms: int | None) -> RestorableTopic:
+def choose(found: RestorePoints, name: str, at_ms: int | None) -> RestorableTopic:
     """The topic with the records that return: all deleted since ``at_ms``, or else the last deletion. Raises Failed."""
     if not found.topics:
         why = found.why_none or "`walrusmq topics restore` lists what can be restored"
@@ -121,7 +89,7 @@ def _deletions(records: Sequence[DeletedRecords]) -> Iterator[list[DeletedRecord
         records = [deleted for deleted in records if id(deleted) not in taken]
 
 
-def show_points(found: UndoResponse, as_json: bool) -> None:
+def show_points(found: RestorePoints, as_json: bool) -> None:
     """Print a line for each deletion, newest first."""
     points = [_with_only(topic, []) for topic in found.topics if topic.deleted_ms]
     points += [
@@ -185,7 +153,7 @@ def plan_lines(topic: RestorableTopic, name: str) -> Iterator[str]:
         yield "Newer records stay. Groups keep their offsets: one that has skipped these records needs a reset."
 
 
-def limit_lines(found: UndoResponse, chosen: RestorableTopic, name: str) -> Iterator[str]:
+def limit_lines(found: RestorePoints, chosen: RestorableTopic, name: str) -> Iterator[str]:
     """For a restore by time: the partitions whose oldest point returns, though records were deleted before it."""
     oldest = _spans(next(topic for topic in found.topics if topic.topic_id == chosen.topic_id))
     limits = [(index, first) for index, (first, _) in _spans(chosen).items() if 0 < first == oldest[index][0]]
@@ -200,24 +168,42 @@ def limit_lines(found: UndoResponse, chosen: RestorableTopic, name: str) -> Iter
 
 async def restore(admin: Admin, topic: RestorableTopic, name: str, *, validate_only: bool) -> None:
     """Raises Failed."""
-    await _ask(admin, UndoRequest(action=RESTORE, name=name, restored=topic, validate_only=validate_only))
+    with in_brokers_words():
+        try:
+            await admin.restore_topic(topic, name=name, validate_only=validate_only)
+        except BrokerError as error:
+            if error.code is ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise Failed(_taken_name(topic, name)) from None
+            raise
 
 
 async def erase(admin: Admin, name: str, *, validate_only: bool) -> list[RestorableTopic]:
     """End a name's restore points, and return them. Raises Failed."""
-    return (await _ask(admin, UndoRequest(action=ERASE, name=name, validate_only=validate_only))).topics
+    with in_brokers_words():
+        return await admin.erase_restore_points(name, validate_only=validate_only)
 
 
 async def erase_if_kept(admin: Admin, name: str) -> None:
     """Like `erase`, on any broker."""
-    response = await _send(admin, UndoRequest(action=ERASE, name=name))
-    if response is not None and response.error_code:
-        raise Failed(refusal(response.error_code, f"erasing {name}", response.error_message))
+    with in_brokers_words():
+        try:
+            await admin.erase_restore_points(name)
+        except BrokerError as error:
+            if error.code is not ErrorCode.UNSUPPORTED_VERSION:
+                raise
+
+
+async def _find_if_told(admin: Admin, name: str) -> RestorePoints | None:
+    """None if the broker has no restore points, or doesn't show them to this user. Raises a ClientError."""
+    try:
+        return await admin.list_restore_points(name)
+    except BrokerError:
+        return None
 
 
 async def refuse_if_restorable(admin: Admin, name: str) -> None:
     """For a name without a topic, on any broker: raise Failed if a deleted topic of that name is still kept."""
-    found = await _send(admin, UndoRequest(action=LIST, name=name))
+    found = await _find_if_told(admin, name)
     if found is not None and any(topic.name == name for topic in found.topics):
         raise Failed(f"{name} is deleted already. To make that final, run {command('topics erase', name)}")
 
@@ -225,11 +211,11 @@ async def refuse_if_restorable(admin: Admin, name: str) -> None:
 async def tell_how_to_undo(admin: Admin, topic_id: bytes, name: str, starts: dict[int, int] | None = None) -> None:
     """Say until when a topic's deletion can be undone, or a purge that has led to these first offsets."""
     try:
-        found = await _send(admin, UndoRequest(action=LIST, name=name))
+        found = await _find_if_told(admin, name)
     except ClientError as error:
         tell(f"It isn't known whether this can be undone: {error}", err=True)
         return
-    if found is None or found.error_code:
+    if found is None:
         return
 
     own = [topic for topic in found.topics if topic.topic_id == topic_id]

@@ -11,10 +11,13 @@ if TYPE_CHECKING:
     from walrusmq.client.admin.descriptions import ClientDescription as ClientDescription
     from walrusmq.client.admin.descriptions import ClusterDescription as ClusterDescription
     from walrusmq.client.admin.descriptions import Config as Config
+    from walrusmq.client.admin.descriptions import DeletedRecords as DeletedRecords
     from walrusmq.client.admin.descriptions import GroupDescription as GroupDescription
     from walrusmq.client.admin.descriptions import MemberDescription as MemberDescription
     from walrusmq.client.admin.descriptions import PartitionDescription as PartitionDescription
     from walrusmq.client.admin.descriptions import Rebalance as Rebalance
+    from walrusmq.client.admin.descriptions import RestorableTopic as RestorableTopic
+    from walrusmq.client.admin.descriptions import RestorePoints as RestorePoints
     from walrusmq.client.admin.descriptions import SharePosition as SharePosition
     from walrusmq.client.admin.descriptions import TopicDescription as TopicDescription
     from walrusmq.client.admin.descriptions import TransactionDescription as TransactionDescription
@@ -31,11 +34,14 @@ MODULES = {
     "ClientDescription": "admin.descriptions",
     "ClusterDescription": "admin.descriptions",
     "Config": "admin.descriptions",
+    "DeletedRecords": "admin.descriptions",
     "GroupDescription": "admin.descriptions",
     "MemberDescription": "admin.descriptions",
     "PartitionDescription": "admin.descriptions",
     "Quota": "access",
     "Rebalance": "admin.descriptions",
+    "RestorableTopic": "admin.descriptions",
+    "RestorePoints": "admin.descriptions",
     "Segment": "offsets.lookups",
     "SharePosition": "admin.descriptions",
     "TopicDescription": "admin.descriptions",
@@ -53,11 +59,14 @@ __all__ = [
     "ClientDescription",
     "ClusterDescription",
     "Config",
+    "DeletedRecords",
     "GroupDescription",
     "MemberDescription",
     "PartitionDescription",
     "Quota",
     "Rebalance",
+    "RestorableTopic",
+    "RestorePoints",
     "Segment",
     "SharePosition",
     "TopicDescription",

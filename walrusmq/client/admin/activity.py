@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 from walrusmq.client.admin.descriptions import ClientDescription, Rebalance, Writing
+from walrusmq.client.admin.nodes import SERVING, find_details
 from walrusmq.client.errors import BrokerError, check, the_one
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.acls import full_principal
@@ -12,8 +13,6 @@ from walrusmq.protocol.messages.clients import NO_NODE, ClientConnection, Client
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 
-SERVING = ("live", "draining")
-"""The states of the nodes that have clients."""
 MAX_FILTER_LENGTH = 1000
 
 
@@ -64,13 +63,7 @@ async def find_connections(
 
 async def serving_nodes(admin: Any) -> list[int]:
     """The ids of the nodes that have clients. Unlike the metadata, this also names the nodes behind a gateway."""
-    what = "listing clients"
-    request = DescribeClusterRequest(include_details=True)
-    response = await admin._cluster.retry(what, lambda: admin._cluster.ask(request))
-    check(response.error_code, what, response.error_message)
-    if not response.details:
-        raise _explain_unsupported(what)
-    return [node.node_id for node in response.details if node.state in SERVING]
+    return [node.node_id for node in await find_details(admin._cluster, "listing clients") if node.state in SERVING]
 
 
 async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
@@ -84,12 +77,8 @@ async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
     )
     check(response.error_code, what, response.error_message)
     if response.clients.node_id == NO_NODE:
-        raise _explain_unsupported(what)
+        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "that needs WalrusMQ 0.6 or later")
     return response.clients
-
-
-def _explain_unsupported(what: str) -> BrokerError:
-    return BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "that needs WalrusMQ 0.6 or later")
 
 
 def _describe_client(node_id: int, found: ClientConnection) -> ClientDescription:

@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from walrusmq.client import access
 from walrusmq.client.access import ALL_RULES, Acl, AclFilter, Quota
-from walrusmq.client.admin import activity, listings, share_groups, transactions, users
+from walrusmq.client.admin import activity, deletions, listings, nodes, placement, share_groups, transactions, users
 from walrusmq.client.admin.descriptions import ClientDescription as ClientDescription
 from walrusmq.client.admin.descriptions import ClusterDescription as ClusterDescription
 from walrusmq.client.admin.descriptions import Config as Config
@@ -17,17 +17,18 @@ from walrusmq.client.admin.descriptions import GroupDescription as GroupDescript
 from walrusmq.client.admin.descriptions import MemberDescription as MemberDescription
 from walrusmq.client.admin.descriptions import PartitionDescription as PartitionDescription
 from walrusmq.client.admin.descriptions import Rebalance as Rebalance
-from walrusmq.client.admin.descriptions import SharePosition as SharePosition
-from walrusmq.client.admin.descriptions import TopicDescription as TopicDescription
-from walrusmq.client.admin.descriptions import TransactionDescription as TransactionDescription
-from walrusmq.client.admin.descriptions import Writing as Writing
 from walrusmq.client.admin.descriptions import (
+    RestorePoints,
     described_classic_group,
     described_consumer_group,
     described_share_group,
     described_topic,
 )
-from walrusmq.client.admin.replication_factor import PASSING, ask_for_replicas, factor_of, factor_requests
+from walrusmq.client.admin.descriptions import SharePosition as SharePosition
+from walrusmq.client.admin.descriptions import TopicDescription as TopicDescription
+from walrusmq.client.admin.descriptions import TransactionDescription as TransactionDescription
+from walrusmq.client.admin.descriptions import Writing as Writing
+from walrusmq.client.admin.placement import PASSING, ask_for_replicas, factor_of, factor_requests
 from walrusmq.client.configs import GROUP, TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, the_one
@@ -46,7 +47,15 @@ from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDesc
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
-from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from walrusmq.protocol.messages.delete_topics import (
+    ERASE,
+    LIST,
+    RESTORE,
+    DeleteTopicsRequest,
+    DeleteTopicState,
+    RestorableTopic,
+    UndoRequest,
+)
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -245,6 +254,50 @@ class Admin(AsyncioOnly):
         await self._change(f"deleting topic {name}", request, lambda response: response.responses)
         self._cluster.metadata.forget(name)
 
+    async def delete_records(self, topic: str, starts: Mapping[int, int]) -> None:
+        """Delete the oldest records of a topic. ``starts`` has the new first offset of each partition, by its number.
+
+        A full disk may add a minute to ``request_timeout_ms``. If only some partitions lose their records, a note on
+        the error says so. Unlike ``walrusmq topics purge``, this also empties a protected topic.
+
+        >>> async with Admin("localhost:9092") as admin, Producer("localhost:9092") as producer:
+        ...     await admin.create_topic("drafts", partitions=1)
+        ...     sent = await producer.send("drafts", b"outdated")
+        ...     await admin.delete_records("drafts", {0: sent.offset + 1})
+        ...     print(*(await admin.find_offsets("drafts", "earliest")).values())
+        1
+        """
+        if negative := [offset for offset in starts.values() if offset < 0]:  # to a broker, -1 means all records
+            raise ValueError(f"an offset can't be negative: {negative[0]}")
+
+        await self._choose_partitions(topic, starts)
+        await deletions.delete_records(self._cluster, topic, starts)
+
+    @bounded
+    async def list_restore_points(self, topic: str = "") -> RestorePoints:
+        """What can be restored under a name, or under any. That needs WalrusMQ with an object store."""
+        request = UndoRequest(action=LIST, name=topic)
+        found = await deletions.ask_to_undo(self._cluster, "listing restore points", request)
+        return RestorePoints(found.topics, found.why_none)
+
+    @bounded
+    async def restore_topic(
+        self, point: RestorableTopic, *, name: str | None = None, validate_only: bool = False
+    ) -> None:
+        """Bring back one of the topics from `list_restore_points`, with all the ``records`` that it lists.
+
+        A deleted topic can return under another ``name``. Newer records stay.
+        """
+        name = point.name if name is None else name
+        request = UndoRequest(action=RESTORE, name=name, restored=point, validate_only=validate_only)
+        await deletions.ask_to_undo(self._cluster, f"restoring {point.name}", request)
+
+    @bounded
+    async def erase_restore_points(self, topic: str, *, validate_only: bool = False) -> list[RestorableTopic]:
+        """Make the deletions under a name final, and return their restore points. A present topic keeps its records."""
+        request = UndoRequest(action=ERASE, name=topic, validate_only=validate_only)
+        return (await deletions.ask_to_undo(self._cluster, f"erasing {topic}", request)).topics
+
     @bounded
     async def add_partitions(self, name: str, total: int) -> None:
         """Increase a topic's partition count to ``total``. Keys may go to other partitions from then on."""
@@ -268,6 +321,35 @@ class Admin(AsyncioOnly):
             await self._cluster.retry(
                 f"changing the copies of {topic}", partial(ask_for_replicas, self._cluster, request), PASSING
             )
+
+    async def roll_over(
+        self, topic: str, *, partitions: Iterable[int] | None = None, to: int | None = None
+    ) -> dict[int, BrokerError]:
+        """Seal the open segments of a topic, so that the next ones open on the next node, or on the node ``to``.
+
+        Returns the error of each partition that is refused, by its number. Each 100 partitions may take 20 seconds
+        more than ``request_timeout_ms``. Apache Kafka has no equivalent, and raises BrokerError.
+        """
+        if partitions is None:
+            partitions = await self._choose_partitions(topic, None)
+        return await placement.roll_over(self._cluster, topic, partitions, to)
+
+    async def balance_topic(self, topic: str) -> None:
+        """Let the cluster choose the nodes of a compacted topic that was assigned by hand.
+
+        It may take as long as `roll_over`. Raises BrokerError with POLICY_VIOLATION if the topic is pinned.
+        """
+        await placement.balance(self._cluster, topic, await self._choose_partitions(topic, None))
+
+    async def _choose_partitions(self, topic: str, chosen: Iterable[int] | None) -> list[int]:
+        """The chosen partitions of a topic, or all. Raises BrokerError if one doesn't exist."""
+        present = range(len((await self.describe_topics(topic))[0].partitions))
+        numbers = list(present if chosen is None else chosen)
+        for number in numbers:
+            if number not in present:
+                message = f"{topic} has {counted(len(present), 'partition')}, numbered from 0"
+                raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(TopicPartition(topic, number)), message)
+        return numbers
 
     async def _wait_for_leaders(self, name: str, partitions: int) -> None:
         """Wait until all partitions have leaders. Kafka confirms their creation before they can be used."""
@@ -310,12 +392,7 @@ class Admin(AsyncioOnly):
         """
         timestamp = timestamp_of(at)
         isolation = isolation_of(isolation_level)
-        present = range(len((await self.describe_topics(topic))[0].partitions))
-        requested = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
-        for where in requested:
-            if where.partition not in present:
-                message = f"{topic} has {counted(len(present), 'partition')}, numbered from 0"
-                raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
+        requested = [TopicPartition(topic, number) for number in await self._choose_partitions(topic, partitions)]
         return await find_offsets(self._cluster, dict.fromkeys(requested, timestamp), isolation)
 
     @bounded
@@ -476,6 +553,26 @@ class Admin(AsyncioOnly):
         await self._cluster.retry("describing the cluster", lambda: self._cluster.refresh(()))
         metadata = self._cluster.metadata
         return ClusterDescription(metadata.cluster_id, metadata.controller_id, tuple(metadata.nodes.values()))
+
+    @bounded
+    async def alter_node_configs(self, configs: Mapping[str, str | None], *, node: int | None = None) -> None:
+        """Change settings of all running nodes, or of one. None resets one to the value that a node started with.
+
+        Unlike ``walrusmq node set``, this doesn't warn if a lower retention deletes records.
+        """
+        await nodes.alter_configs(self._cluster, configs, node)
+
+    async def remove_node(
+        self, node: int, *, lose_records: bool = False, on_progress: Callable[[str], object] | None = None
+    ) -> None:
+        """Remove a node from its cluster for good. Apache Kafka has no equivalent, and raises BrokerError.
+
+        A live node first copies its data to the others, however long that takes. ``on_progress`` gets a line whenever
+        there is news. Cancel the call to keep the node. A dead node is only removed if the others have copies of its
+        records, or with ``lose_records``. Unlike ``walrusmq node remove``, this doesn't warn if too few nodes are left
+        for a topic's replicas.
+        """
+        await nodes.remove(self._cluster, node, lose_records=lose_records, on_progress=on_progress)
 
     @bounded
     async def share_group_offsets(self, group: str) -> dict[TopicPartition, SharePosition]:

@@ -6,6 +6,8 @@ from typing import Any, NamedTuple
 from walrusmq.client.metadata import Node, TopicPartition
 from walrusmq.client.offsets.committed import decode_assignment
 from walrusmq.protocol.errors import MalformedMessage, UnsupportedVersion
+from walrusmq.protocol.messages.delete_topics import DeletedRecords as DeletedRecords
+from walrusmq.protocol.messages.delete_topics import RestorableTopic as RestorableTopic
 
 CONSUMER_PROTOCOLS = ("consumer", "")
 """The protocol types whose members are assigned partitions. Other groups, such as Kafka Connect's, assign tasks."""
@@ -47,6 +49,20 @@ class TopicDescription(NamedTuple):
     topic_id: bytes
     is_internal: bool
     partitions: tuple[PartitionDescription, ...]
+
+
+class RestorePoints(NamedTuple):
+    """The deletions that can still be undone.
+
+    Args:
+        topics: Each deleted topic, and each topic with deleted records. It has a ``name``, and the ``records`` that
+            were deleted from its partitions. If the topic itself is deleted, ``deleted_ms`` and ``until_ms`` say
+            when, and until when it can return. Otherwise they are 0.
+        why_none: Why no deletion in this cluster leaves a restore point, if that is so.
+    """
+
+    topics: list[RestorableTopic]
+    why_none: str
 
 
 class Config(NamedTuple):

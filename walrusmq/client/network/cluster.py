@@ -123,7 +123,7 @@ class Cluster:
         self.metadata = Metadata()
         self.request_timeout_s = request_timeout_ms / 1000
         self._custom_connect: Callable[[str, int], Awaitable[Connection]] | None = None
-        self._client_id = client_id
+        self.client_id = client_id
 
         self.login = Login.of(
             sasl_mechanism,
@@ -333,7 +333,7 @@ class Cluster:
         return await Connection.open(
             host,
             port,
-            client_id=self._client_id,
+            client_id=self.client_id,
             timeout_s=CONNECT_TIMEOUT_S,
             ssl_context=self._ssl_context,
             login=self.login,
