@@ -21,7 +21,6 @@ from walrusmq.cli.copy.settings import RetentionPolicy
 from walrusmq.cli.copy.sides import for_each
 from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.cli.topics.rollover import refused_rollovers
 from walrusmq.cli.topics.setting_effects import is_protected
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, Fields, Unsent, encode_placed_batch, one_by_one, size_of
 from walrusmq.client.errors import ClientError
@@ -173,10 +172,10 @@ class PlacingCopy(PartitionCopy):
 
     async def _seal(self) -> None:
         """Seal the target's open segment. The copy is right without that, so a refusal is only reported."""
-        refusals = refused_rollovers(self._target, self.where.topic, [self.where.partition])
         try:
-            reasons = [refusal(each.error_code, "sealing its segment", each.error_message) async for each in refusals]
-        except (Failed, ClientError) as error:
+            refusals = await self._target.roll_over(self.where.topic, partitions=[self.where.partition])
+            reasons = [refusal(error.code, "sealing its segment", error.message) for error in refusals.values()]
+        except ClientError as error:
             reasons = [str(error)]
 
         for reason in reasons:
