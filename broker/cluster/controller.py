@@ -122,7 +122,7 @@ class Controller:
         answer = await response if refusal is None else self._build_refusal(refusal)
 
         if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:
-            answer.may_step_aside = bool(self.disk_failures.healthy_majority())
+            answer.may_step_aside = bool(self.disk_failures.prove_healthy_majority())
         if request.disk_problem and self._image.is_live(request.node_id):
             answer.live_incarnation = self._image.nodes[request.node_id].incarnation
         answer.reserve_used_percent = self._majoritys_reserve_used(request)

@@ -56,10 +56,10 @@ class DiskFailures:
         self._reports = {node_id: report for node_id, report in self._reports.items() if report.heard_s > since_s}
         return {node_id: report.problem for node_id, report in self._reports.items()}
 
-    def healthy_majority(self) -> set[int]:
-        """The voters that have proven healthy, or an empty set if they don't form a majority.
+    def prove_healthy_majority(self) -> set[int]:
+        """Have the voters sync a new entry of the log, unless they recently have.
 
-        If there is no recent proof, this appends a new entry for the voters to sync.
+        Returns those that have synced it, or an empty set as long as they don't form a majority.
         """
         log = self._proposer.log
         now_s = self._awake.monotonic()

@@ -166,7 +166,7 @@ class SteppingAside:
         log = self._parts.proposer.log
         if log.leadership is not None:
             self._disk_failures.record_heartbeat(self._parts.me.node_id, fault.text)
-            log.give_way(self._disk_failures.healthy_majority())
+            log.give_way(self._disk_failures.prove_healthy_majority())
 
     async def _propose_end(self, incarnation: int) -> None:
         """Propose the end of this node's session. If the command is lost, the session expires anyway."""

@@ -102,7 +102,7 @@ class Shard(Protocol):
 
     index: int
     effects: deque[Effect]
-    """The effects that the shard has asked for, in order. `Shards.act` removes them and carries them out."""
+    """The effects that the shard has asked for, in order. `Shards.run_effects` removes them and carries them out."""
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
         """Apply one of the `LiveRecords`. ``producer_id`` is NO_PRODUCER_ID unless its transaction is open."""

@@ -72,7 +72,7 @@ class Shards[S: Shard]:
     """Has a loaded shard for each partition of one topic that this node leads.
 
     A shard always matches its log: if a write's outcome is unknown, the shard is dropped and loaded again. After each
-    call to a shard, pass it to `act`.
+    call to a shard, pass it to `run_effects`.
     """
 
     def __init__(
@@ -245,7 +245,7 @@ class Shards[S: Shard]:
             ownership.waiting[deferred] = answer_if_dropped
         return deferred
 
-    def act(self, shard: S) -> None:
+    def run_effects(self, shard: S) -> None:
         """Carry out a shard's queued effects, including any that are queued meanwhile."""
         ownership = self._ownership_of(shard)
         if ownership is None or ownership.is_acting:
@@ -320,7 +320,7 @@ class Shards[S: Shard]:
                 self._begin(shard.index)
             else:
                 write.written(outcome, self.now_ms())
-                self.act(shard)
+                self.run_effects(shard)
                 if not isinstance(outcome, KafkaError):
                     self._snapshot_if_due(ownership)
 
@@ -328,7 +328,7 @@ class Shards[S: Shard]:
             if write.timed_out is not None and self.is_current(shard):
                 error = CoordinatorNotAvailable("the disk is too slow: the write may still succeed")
                 write.timed_out(error, self.now_ms())
-                self.act(shard)
+                self.run_effects(shard)
 
         self.log.append(shard.index, write, settled)
         if not is_settled:
@@ -345,7 +345,7 @@ class Shards[S: Shard]:
             ownership.sendings.pop(id(send), None)
             if not ownership.is_over:
                 send.sent(self.now_ms())
-                self.act(shard)
+                self.run_effects(shard)
 
         sending = self._send_marker(send.marker, send.partitions, sent)
         if ownership.is_over:
@@ -358,7 +358,7 @@ class Shards[S: Shard]:
             return False
         has_more = next(work.steps, False) is None
         if shard.effects:
-            self.act(shard)
+            self.run_effects(shard)
         return has_more
 
     def _ring(self, key: str, now_ms: int) -> None:
@@ -372,7 +372,7 @@ class Shards[S: Shard]:
             if pause_ms:
                 shard.postpone(key, Pause(pause_ms, now_ms))
             shard.tick(key, now_ms)
-            self.act(shard)
+            self.run_effects(shard)
 
     def _follow_leadership(self, continues: Callable[[OpenSegment, OpenSegment], bool]) -> None:
         """Take over the partitions that this node now leads, and drop those that others lead.
@@ -442,7 +442,7 @@ class Shards[S: Shard]:
             else:
                 if not ownership.is_over:
                     ownership.shard = shard
-                    self.act(shard)
+                    self.run_effects(shard)
                     self._on_loaded(shard)
                     self._wake_waiters()
                     self._snapshot_if_due(ownership)

@@ -83,7 +83,7 @@ class CommittedOffsets:
         to = self._waiting(shard)
         to.when_done(done)
         shard.commit(group_id, committed, origin, to)
-        self._shards.act(shard)
+        self._shards.run_effects(shard)
 
     def end_transaction(self, index: int, marker: Marker, done: Acknowledged) -> None:
         """Append a marker to a partition of ``__consumer_offsets``, and apply it before ``done`` is called."""
@@ -101,7 +101,7 @@ class CommittedOffsets:
         to = self._waiting(shard)
         to.when_done(ended)
         shard.end_transaction(marker, to)
-        self._shards.act(shard)
+        self._shards.run_effects(shard)
 
     async def wait_for_markers(self, group_id: str, keys: set[TopicPartition] | None, until_s: float) -> None:
         """Wait until no open transaction has any of these offsets, or until the loop's time ``until_s``."""
@@ -134,7 +134,7 @@ class CommittedOffsets:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         for shard in self._shards.loaded:
             shard.fences.expire(REMOVALS_PER_BATCH, self._shards.now_ms())
-            self._shards.act(shard)
+            self._shards.run_effects(shard)
             # hold ids, not groups: freeing many groups at once would block the loop
             group_ids = list(shard.groups)
             expired = (shard.find_expired_offsets(group_id, retention_ms, now_ms()) for group_id in group_ids)
@@ -219,7 +219,7 @@ class CommittedOffsets:
 
             to = self._waiting(shard)
             shard.commit(group_id, batch, None, to)
-            self._shards.act(shard)
+            self._shards.run_effects(shard)
             if (error := await to.wait()) is not None:
                 logger.warning("the offsets of group %s keep their topic's old name: %s", shortened(group_id), error)
                 return
@@ -258,7 +258,7 @@ class CommittedOffsets:
         async for batch in self._slicer.each(batches(removals, REMOVALS_PER_BATCH)):
             to = self._waiting(shard)
             shard.remove(batch, to)
-            self._shards.act(shard)
+            self._shards.run_effects(shard)
             error = await to.wait()
             if error is not None:
                 raise error

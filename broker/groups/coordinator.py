@@ -1,7 +1,7 @@
 """The group coordinator, through which the handlers find a request's group and have its decisions carried out.
 
 Groups live in *shards*, one for each partition of ``__consumer_offsets``. A group does no I/O. It queues *effects*,
-such as writes and replies, so a handler must pass the group to `GroupCoordinator.act` after calling it.
+such as writes and replies, so a handler must pass the group to `GroupCoordinator.run_effects` after calling it.
 """
 
 import logging
@@ -216,13 +216,13 @@ class GroupCoordinator:
         assert shard is not None
         return self.shards.waiting(shard, answer_if_dropped)
 
-    def act(self, group: Group) -> None:
+    def run_effects(self, group: Group) -> None:
         """Carry out a group's effects: respond, store, and set its timer."""
         shard = self.shards.find(group.group_id)
         if shard is not None:
             if shard.groups.get(group.group_id) is group:
-                shard.collect(group)
-            self.shards.act(shard)
+                shard.collect_effects(group)
+            self.shards.run_effects(shard)
 
     async def remove_members(self, group_id: str, identities: list[tuple[str, str | None]]) -> list[int]:
         """Remove members of either protocol, each by its member id, its instance id or both.
@@ -232,14 +232,14 @@ class GroupCoordinator:
         group = self.group_of_members(group_id)
         if isinstance(group, ClassicGroup):
             codes = group.leave(identities, self.now_ms())
-            self.act(group)
+            self.run_effects(group)
             return codes
 
         if not isinstance(group, ConsumerGroup):
             return [ErrorCode.UNKNOWN_MEMBER_ID] * len(identities)
         to = self.waiting(group_id, NotCoordinator("this node no longer coordinates the group"))
         classic_requests.leave(group, identities, to, self.now_ms())
-        self.act(group)
+        self.run_effects(group)
 
         outcome: list[int] | KafkaError = await to.wait()
         if isinstance(outcome, KafkaError):
@@ -272,7 +272,7 @@ class GroupCoordinator:
             if not is_transactional:
                 raise
         finally:
-            self.act(group)
+            self.run_effects(group)
 
     def append_marker(self, partition: Partition, marker: Marker, done: Acknowledged) -> None:
         """End a transaction in a partition of ``__consumer_offsets``. Its offsets apply before ``done`` is called."""
@@ -308,7 +308,7 @@ class GroupCoordinator:
         """Store the deadlines of members with overdue heartbeats, for the next coordinator."""
         for shard in self.shards.loaded:
             await self._slicer.run(shard.silent.check(self.now_ms()))
-            self.shards.act(shard)
+            self.shards.run_effects(shard)
 
     async def leader_for(self, group_id: str) -> int:
         """The node that coordinates a group. Creates the topic if needed. Raises CoordinatorNotAvailable."""

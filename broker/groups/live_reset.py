@@ -117,8 +117,8 @@ async def _run(
         return
     to = shards.waiting(shard, dropped)
     step(shard, group, to, shards.now_ms())
-    shard.collect(group)
-    shards.act(shard)
+    shard.collect_effects(group)
+    shards.run_effects(shard)
     if (error := await to.wait()) is not None:
         raise error
 
@@ -133,7 +133,7 @@ def _remove_members(shard: GroupShard, group: Group, to: object, now_ms: int) ->
         shard.effects.append(Reply(to, outcome if isinstance(outcome, KafkaError) else None))
 
     group.remove_all(now_ms)
-    shard.collect(group)
+    shard.collect_effects(group)
     # The group stores itself too, but tells nobody whether that has worked.
     shard.effects.append(Write([group_record(group.group_id, stored_value(group, now_ms, None))], written, written))
 

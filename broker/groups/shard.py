@@ -78,7 +78,7 @@ class Removal(NamedTuple):
 
 
 class GroupShard:
-    """The groups and offsets of one partition. After each call to one of its groups, pass that group to `collect`."""
+    """The groups and offsets of one partition. After each call to a group, pass it to `collect_effects`."""
 
     def __init__(
         self, index: int, rules: ConsumerRules, limits: GroupLimits, rebalanced: Callable[[], None], now_ms: int
@@ -161,14 +161,14 @@ class GroupShard:
                 is_share = isinstance(value, StoredShareGroup)
                 group = self._make_share_group(group_id, "") if is_share else self._make_consumer_group(group_id, "")
                 yield from group.restore(value, now_ms)
-                self.collect(group)
+                self.collect_effects(group)
             elif self._has_offsets(group_id):
                 self.make(group_id, "", now_ms)
             yield
 
         yield from self.silent.loaded(now_ms)
         for group_id in list(self.silent.with_members):
-            self.collect(self.groups[group_id])
+            self.collect_effects(self.groups[group_id])
             yield
 
         while self._stored:  # freed one by one: all at once would take long
@@ -185,7 +185,7 @@ class GroupShard:
         group = self.groups.get(key)
         if group is not None:
             group.tick(now_ms)
-            self.collect(group)
+            self.collect_effects(group)
 
     def unload(self) -> Steps[None]:
         """Give back the memory."""
@@ -282,9 +282,9 @@ class GroupShard:
         if group.group_id in self.groups:
             self._forget(self.groups[group.group_id])
         self.groups[group.group_id] = group
-        self.collect(group)
+        self.collect_effects(group)
 
-    def collect(self, group: Group) -> None:
+    def collect_effects(self, group: Group) -> None:
         """Move a group's pending effects to the shard's queue, and set the alarm for its next deadline."""
         for effect in group.pop_effects():
             match effect:
@@ -631,20 +631,20 @@ class GroupShard:
         del self.groups[group.group_id]
         self._ahead.pop(group.group_id, None)
         group.retire()
-        self.collect(group)
+        self.collect_effects(group)
         self.effects.append(Alarm(group.group_id, None))
 
     def _tell(self, group: Group, call: Callable[..., None], outcome: int | KafkaError, now_ms: int) -> None:
         if self.groups.get(group.group_id) is group:
             call(outcome, now_ms)
-            self.collect(group)
+            self.collect_effects(group)
 
     def _work(self, group: Group, steps: Steps[None]) -> Steps[None]:
         for _ in steps:
             yield
             if self.groups.get(group.group_id) is not group:
                 return
-        self.collect(group)
+        self.collect_effects(group)
 
     def _store(self, group: ClassicGroup, store: Store) -> None:
         """Write a classic group's state.

@@ -56,10 +56,10 @@ class ShareGroups:
     async def run[T](self, group: ShareGroup, steps: Steps[T]) -> T:
         """Run a request of a group that was just looked up, and return its result once that is stored."""
         shard = self._shards.of(group.group_id)
-        to = self._submit(shard, group, steps)
-        shard.collect(group)
-        self._shards.act(shard)
-        outcome: T | KafkaError = await to.wait()
+        reply = self._submit(shard, group, steps)
+        shard.collect_effects(group)
+        self._shards.run_effects(shard)
+        outcome: T | KafkaError = await reply.wait()
         if isinstance(outcome, KafkaError):
             raise NotCoordinator(str(outcome)) if outcome is _DROPPED else outcome
         return outcome
@@ -75,8 +75,8 @@ class ShareGroups:
             return
         for partition, change, changed in changes:
             self._submit(shard, group, group.apply(partition, change)).when_done(changed)
-        shard.collect(group)
-        self._shards.act(shard)
+        shard.collect_effects(group)
+        self._shards.run_effects(shard)
 
     async def reset(self, group_id: str, start_offsets: Mapping[PartitionId, int], owner: str) -> None:
         """See `ShareGroup.reset`. A group that doesn't exist is created, and charged to ``owner``."""
@@ -99,9 +99,9 @@ class ShareGroups:
             self._tasks.run(self._sweep(), "removing the share states of deleted topics")
 
     def _submit(self, shard: GroupShard, group: ShareGroup, steps: Steps[object]) -> Deferred:
-        to = self._shards.waiting(shard, _DROPPED)
-        group.submit(Request(steps, to), self._shards.now_ms())
-        return to
+        reply = self._shards.waiting(shard, _DROPPED)
+        group.submit(Request(steps, reply), self._shards.now_ms())
+        return reply
 
     async def _remove(self, group_id: str, remove_some: Callable[[ShareGroup], Steps[RemovedStates]]) -> bool:
         had_any = is_complete = False

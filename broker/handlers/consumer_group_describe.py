@@ -64,7 +64,7 @@ async def _describe(group_id: str, context: Context, size: ResponseSize) -> Desc
     dropped = refused_description(group_id, NotCoordinator("this node no longer coordinates the group"))
     to = coordinator.waiting(group_id, dropped)
     consumer_requests.describe(group, to, coordinator.now_ms())
-    coordinator.act(group)
+    coordinator.run_effects(group)
     described: DescribedGroup = await to.wait()
 
     size.grow(1, 0)

@@ -56,6 +56,6 @@ async def consumer_group_heartbeat(
     viewer = context.access.identity and Viewer(*context.access.identity)
     client = Client(context.client_id or "", client_host, viewer, context.connection)
     consumer_requests.heartbeat(group, request, client, to, coordinator.now_ms())
-    coordinator.act(group)
+    coordinator.run_effects(group)
     response: ConsumerGroupHeartbeatResponse = await to.wait()
     return response

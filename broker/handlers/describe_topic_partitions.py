@@ -8,8 +8,7 @@ from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TOPIC, in_handler
 from walrusmq.broker.metadata.holders import short_segments
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
-from walrusmq.broker.metadata.members import is_draining
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal, missing_topic
+from walrusmq.broker.metadata.topics import is_internal, missing_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
@@ -57,8 +56,6 @@ async def describe_topic_partitions(
         await _add_segments(response, request, start, context)
     if request.include_copies:
         await _add_replicas(response, context)
-    elif request.include_segments and names == [OFFSETS_TOPIC]:
-        await _hide_draining(response, context)
     response.topics += hidden
     return response
 
@@ -203,21 +200,6 @@ async def _add_replicas(response: DescribeTopicPartitionsResponse, context: Cont
             partition = known.partitions[described.partition_index]
             described.copies = partition.copies
             described.segments_lacking_copies = short_segments(image, partition)
-
-
-async def _hide_draining(response: DescribeTopicPartitionsResponse, context: Context) -> None:
-    """Omit draining nodes from the segments of ``__consumer_offsets`` that the leader can serve without them.
-
-    This is for ``walrusmq node drain`` from releases before replication, which waits until no segment lists its node.
-    """
-    image = context.node.image
-    draining = {node_id for node_id in image.nodes if is_draining(image, node_id)}
-    segments = (
-        (part.leader_id, segment) for topic in response.topics for part in topic.partitions for segment in part.segments
-    )
-    async for leader, segment in context.slicer.each(segments):
-        if leader not in draining and (leader in segment.members or not segment.size_bytes):
-            segment.members = [node_id for node_id in segment.members if node_id not in draining]
 
 
 def _describe_unknown_topic(name: str, context: Context) -> DescribeTopicPartitionsResponseTopic:

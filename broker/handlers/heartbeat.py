@@ -33,12 +33,12 @@ def _beat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse | De
 
     if isinstance(group, ClassicGroup):
         group.heartbeat(request.member_id, request.group_instance_id, request.generation_id, coordinator.now_ms())
-        coordinator.act(group)
+        coordinator.run_effects(group)
         return HeartbeatResponse()
 
     if not isinstance(group, ConsumerGroup):
         return HeartbeatResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
     response = coordinator.waiting(group.group_id, HeartbeatResponse(error_code=ErrorCode.NOT_COORDINATOR))
     classic_requests.heartbeat(group, request, response, coordinator.now_ms())
-    coordinator.act(group)
+    coordinator.run_effects(group)
     return response

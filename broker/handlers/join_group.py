@@ -92,7 +92,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
             now_ms=now_ms,
             can_skip_assignment=can_skip_assignment,
         )
-    coordinator.act(group)
+    coordinator.run_effects(group)
     return response
 
 

@@ -34,6 +34,6 @@ async def share_group_heartbeat(request: ShareGroupHeartbeatRequest, context: Co
     to = coordinator.waiting(group.group_id, dropped)
     client = Client(context.client_id or "", client_host, None)
     share_requests.heartbeat(group, request, client, to, coordinator.now_ms())
-    coordinator.act(group)
+    coordinator.run_effects(group)
     response: ShareGroupHeartbeatResponse = await to.wait()
     return response

@@ -37,5 +37,5 @@ def sync_group(request: SyncGroupRequest, context: Context) -> SyncGroupResponse
         classic_requests.sync(group, request, response, coordinator.now_ms())
     else:
         group.sync(request, response, coordinator.now_ms())
-    coordinator.act(group)
+    coordinator.run_effects(group)
     return response

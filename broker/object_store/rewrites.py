@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, STORE_IS_BEHIND, StoreLimit
 from walrusmq.broker.metadata.commands import (
@@ -52,9 +52,22 @@ MAX_DOUBLINGS = 4
 MAX_ORIGINALS = 100_000
 """Limits the memory for one partition."""
 
+AT_ONCE = -inf
+NOT_PLANNED = inf
+"""The deadlines of rewrites that mustn't be deferred, and of a partition that has no rewrites."""
+ALL_STORED = sys.maxsize
+"""The `Rewrites.stored_offset` of a partition that lacks no object. It is above every offset."""
+
 
 def lacks_object(segment: SealedSegment) -> bool:
     return bool(segment.size_bytes) and not segment.stored_key
+
+
+class _Wait(NamedTuple):
+    """The cleaner has waited since ``since_s`` for the uploads of the segments below an id."""
+
+    below_id: int
+    since_s: float
 
 
 @dataclass(slots=True)
@@ -65,15 +78,17 @@ class _Progress:
     """The sealed segments without an object, in order."""
     originals: dict[int, SealedSegment] = field(default_factory=dict)
     is_restorable: bool = True
-    needed_below_id: int = 0
-    """Compaction may have used the segments below this id. The store has caught up once it has them all."""
-    due_s: float = inf
+    needed_below_id: int | None = None
+    """Compaction may have used the segments below this id. The store has caught up once it has them all.
+
+    None while it has used none.
+    """
+    due_s: float = NOT_PLANNED
     """When the rewrites are to be uploaded."""
     is_uploading: bool = False
     """Whether the uploads of the rewrites have been started."""
-    awaited_below_id: int = 0
-    waiting_since_s: float = inf
-    """Which segments the cleaner waits for, and since when."""
+    wait: _Wait | None = None
+    """None while the cleaner waits for no upload."""
     timeouts: int = 0
 
     def lacks_any_below(self, segment_id: int) -> bool:
@@ -99,7 +114,7 @@ class _Progress:
     def lose_originals(self) -> None:
         self.originals = {}
         self.is_restorable = False
-        self.due_s = -inf
+        self.due_s = AT_ONCE
 
 
 class Rewrites:
@@ -150,10 +165,10 @@ class Rewrites:
                 progress.add_original(segment)
 
             is_repair = change.new is not None and not is_compaction
-            progress.due_s = -inf if is_repair else min(progress.due_s, self._next_due_s())
+            progress.due_s = AT_ONCE if is_repair else min(progress.due_s, self._next_due_s())
             progress.needed_below_id = self._image.partition(*key).open.id
         elif progress.originals and change.old.stored_key and not change.new.stored_key:
-            progress.due_s = -inf  # an object is lost, so originals may be lost too
+            progress.due_s = AT_ONCE  # an object is lost, so originals may be lost too
 
         self._settle(key)
 
@@ -171,7 +186,7 @@ class Rewrites:
         """Make all rewrites due, for example because a node has started that doesn't know their originals."""
         for progress in self._progress.values():
             if progress.originals:
-                progress.due_s = -inf
+                progress.due_s = AT_ONCE
 
     def _next_due_s(self) -> float:
         deferral_ms = min(self._parts.settings.remote_snapshot_interval_ms or inf, LONGEST_DEFERRAL_MS)
@@ -198,7 +213,7 @@ class Rewrites:
     def _settle(self, key: PartitionKey) -> None:
         """Forget the originals once the store has caught up."""
         progress = self._progress[key]
-        if progress.needed_below_id and not progress.lacks_any_below(progress.needed_below_id):
+        if progress.needed_below_id is not None and not progress.lacks_any_below(progress.needed_below_id):
             self._progress[key] = _Progress(progress.unstored_ids)
 
     def is_restorable(self, key: PartitionKey) -> bool:
@@ -222,16 +237,16 @@ class Rewrites:
         return sorted(segments, key=attrgetter("id"))
 
     def stored_offset(self, key: PartitionKey) -> int:
-        """Where the first of the `restorable_segments` without an object begins. Very high if there is none."""
+        """Where the first of the `restorable_segments` without an object begins, or else `ALL_STORED`."""
         progress = self._progress_of(key)
         if progress is None:
-            return sys.maxsize
+            return ALL_STORED
 
         sealed = self._image.partition(*key).sealed
         for segment_id in progress.unstored_ids:
             if segment_id not in progress.originals and (place := place_of(sealed, segment_id)) is not None:
                 return sealed[place].first_offset
-        return sys.maxsize
+        return ALL_STORED
 
     def has_original(self, name: SegmentName) -> bool:
         """Whether a restore has this segment's records, even without its object."""
@@ -241,7 +256,7 @@ class Rewrites:
     def has_all_originals(self, key: PartitionKey) -> bool:
         """Whether the partition is compacted, and `has_original` holds for each segment without an object."""
         progress = self._progress.get(key)
-        return progress is not None and bool(progress.originals) and self.stored_offset(key) == sys.maxsize
+        return progress is not None and bool(progress.originals) and self.stored_offset(key) == ALL_STORED
 
     def original_keys(self) -> Iterator[list[str]]:
         """The keys of the objects that the next snapshot may name, although the metadata doesn't."""
@@ -283,8 +298,8 @@ class Rewrites:
 
         is_due = progress.due_s <= self._clock.monotonic()
         stored_offset = self.stored_offset(key)
-        if not is_due and stored_offset == sys.maxsize:
-            progress.awaited_below_id = 0
+        if not is_due and stored_offset == ALL_STORED:
+            progress.wait = None
             return sealed_so_far
 
         if self._is_store_down() or self._has_timed_out(key, progress):
@@ -296,13 +311,12 @@ class Rewrites:
         now_s = self._clock.monotonic()
         is_due = progress.due_s <= now_s
         awaited_ids = (unstored for unstored in progress.unstored_ids if is_due or unstored not in progress.originals)
-        if next(awaited_ids) >= progress.awaited_below_id:
-            progress.awaited_below_id = self._image.partition(*key).open.id
-            progress.waiting_since_s = now_s
+        if progress.wait is None or next(awaited_ids) >= progress.wait.below_id:
+            progress.wait = _Wait(self._image.partition(*key).open.id, now_s)
 
-        if now_s - progress.waiting_since_s < FIRST_WAIT_S * 2**progress.timeouts:
+        if now_s - progress.wait.since_s < FIRST_WAIT_S * 2**progress.timeouts:
             return False
 
         progress.timeouts = min(progress.timeouts + 1, MAX_DOUBLINGS)
-        progress.waiting_since_s = now_s
+        progress.wait = progress.wait._replace(since_s=now_s)
         return True

@@ -197,7 +197,7 @@ class Registry:
         self._has_settled.clear()
         outcome.when_done(lambda _: self._has_settled.set())
         shard.store(batch, outcome)
-        self.shards.act(shard)
+        self.shards.run_effects(shard)
         await self._has_settled.wait()
 
         error: KafkaError | None = outcome.response

@@ -99,8 +99,10 @@ class LedQueue:
 
         self._parts = parts
         self._monotonic = parts.node.awake.monotonic
-        self._in_write: list[Acknowledged] | None = None
-        """The callbacks that wait for the write in flight. None if there is no such write."""
+        self._is_storing = False
+        """True from a change until a write has stored it: while the write gathers, is in flight, or is retried."""
+        self._in_write: list[Acknowledged] = []
+        """The callbacks that wait for that write. Those of later changes are `_in_next_write`."""
         self._in_next_write: list[Acknowledged] = []
         self._failing_since_s: float | None = None
         self._expiry: asyncio.TimerHandle | None = None
@@ -345,8 +347,8 @@ class LedQueue:
                 f"{state.rules.delivery_limit} deliveries, and {f'moves them to {topic}' if topic else 'skips them'}"
             )
 
-        if state.has_changed and self._in_write is None:
-            self._in_write = []
+        if state.has_changed and not self._is_storing:
+            self._is_storing = True
             self._write_in(GATHERING_ITERATIONS)
         if self.error is not None:
             return
@@ -357,7 +359,7 @@ class LedQueue:
         if self.waiters and state.next_offset is not None:
             self._wake()
 
-        if not self.members and self._in_write is None and not self._is_writing_dead_letters:
+        if not self.members and not self._is_storing and not self._is_writing_dead_letters:
             self.close(NotLeaderOrFollower(f"{self} has no sessions"))
 
     def _when_stored(self, done: Acknowledged) -> None:
@@ -365,7 +367,7 @@ class LedQueue:
         assert self.state is not None
         if self.state.has_changed:
             self._in_next_write.append(done)
-        elif self._in_write is not None:
+        elif self._is_storing:
             self._in_write.append(done)
         else:
             done(None)
@@ -380,7 +382,7 @@ class LedQueue:
         state = self.state
         assert state is not None
         state.has_changed = False
-        self._in_write = (self._in_write or []) + self._in_next_write
+        self._in_write += self._in_next_write
         self._in_next_write = []
         self._parts.store.write(
             self.key, self.state_epoch, state.start_offset, state.list_runs_to_store(), self._written
@@ -390,8 +392,9 @@ class LedQueue:
         if error is not None:
             self._write_failed(error)
             return
-        waiting = self._in_write or []
-        self._in_write = None
+        waiting = self._in_write
+        self._in_write = []
+        self._is_storing = False
         self._failing_since_s = None
         for done in waiting:
             done(None)
@@ -433,7 +436,7 @@ class LedQueue:
         self._answer_all(error)
 
     def _answer_all(self, error: KafkaError) -> None:
-        waiting = (self._in_write or []) + self._in_next_write
+        waiting = self._in_write + self._in_next_write
         self._in_write = []
         self._in_next_write = []
         for done in waiting:

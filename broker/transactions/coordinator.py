@@ -374,7 +374,7 @@ class TransactionCoordinator:
         to = self.shards.waiting(shard, _not_coordinator_error())
         if self.shards.is_current(shard):
             shard.remove(keys, since_ms, to)
-            self.shards.act(shard)
+            self.shards.run_effects(shard)
         if (error := await to.wait()) is not None:
             raise error
 
@@ -430,7 +430,7 @@ class TransactionCoordinator:
         shard = self._shard(key)
         request.to = to = self.shards.waiting(shard, _not_coordinator_error())
         shard.ask(key, request, self.shards.now_ms())
-        self.shards.act(shard)
+        self.shards.run_effects(shard)
         return to
 
     def _shard(self, transactional_id: str) -> TransactionShard:

@@ -42,11 +42,11 @@ class DescribeClusterRequest(Request["DescribeClusterResponse"]):
     examined_nodes: list[int] = field(Array(Int32), "0+", tag=FIRST_OWN_TAG + 41)
     """The nodes whose details the client has checked itself, so that the ``warnings`` needn't repeat them."""
     outlook_of: str = field(String, "0+", tag=FIRST_OWN_TAG + 42)
-    """If it names a group, the response has that group's ``outlook``. Versions before 0.11 leave it empty."""
+    """If it names a group, the response has that group's ``outlook``."""
     explains_settings: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 43)
-    """Fill in the response's ``unstated_values`` and ``run_time_values``. Versions before 0.11 don't."""
+    """Fill in the response's ``unstated_values`` and ``run_time_values``."""
     removed_nodes: list[int] = field(Array(Int32), "0+", tag=FIRST_OWN_TAG + 44)
-    """Fill in the ``removal_effects`` that removing these nodes would have. Versions before 0.11 don't."""
+    """Fill in the ``removal_effects`` that removing these nodes would have."""
 
 
 @struct
@@ -238,7 +238,7 @@ class DescribeClusterResponse:
     """How many files and folders the answering node has set aside, because they are corrupt or unknown."""
     clients: ClientReport = field(ClientReport, "0+", tag=FIRST_OWN_TAG + 30)
     is_diagnosed: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 40)
-    """Whether the node has looked for ``warnings``. Versions before 0.7 can't."""
+    """Whether the node has looked for ``warnings``."""
     warnings: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 41)
     outlook: GroupOutlook = field(GroupOutlook, "0+", tag=FIRST_OWN_TAG + 42)
     unstated_values: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 43)

@@ -38,7 +38,7 @@ class DescribeTopicPartitionsRequest(Request["DescribeTopicPartitionsResponse"])
     sealed_segment_limit: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 2, default=-1)
     """A page ends after this many sealed segments, even within a partition. With 0, only open segments are listed.
 
-    Clients of 0.5.0 and earlier don't send it, and get each partition whole.
+    Without it, each partition comes whole.
     """
     include_gaps: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 3)
 

@@ -54,6 +54,7 @@ from walrusmq.segments.leader.queued_batches import (
     Done,
     PartitionQueue,
     QueuedBatch,
+    ThreadWork,
     TicketSource,
     size_of,
 )
@@ -412,7 +413,7 @@ class AppendQueue:
         ends_s = self._slicer.deadline()
         partition = queue.partition
 
-        while queue.ready and not queue.is_writing:
+        while queue.ready and queue.thread_work is None:
             if not (partition.is_open or partition.is_gone or queue.refusal):
                 return
             if partition.is_open and partition.is_held:
@@ -427,7 +428,7 @@ class AppendQueue:
             waiting = queue.ready.popleft()
             outcome = self._outcome(queue, waiting)
             if outcome is None:
-                queue.is_writing = True
+                queue.thread_work = ThreadWork.WRITING
             elif type(outcome) is EarlierBatchesPending and not waiting.is_overdue:
                 self._step_aside(queue, waiting)
             elif type(outcome) is NeedsTicket and waiting.tickets < MAX_TICKETS and not partition.config.is_reserved:
@@ -534,14 +535,14 @@ class AppendQueue:
 
     def _check(self, queue: PartitionQueue) -> None:
         """Check the first batch in a thread, because its checksum would hold up the event loop."""
-        queue.is_writing = True
+        queue.thread_work = ThreadWork.CHECKING
         work = partial(check_packed_batch, queue.ready[0].batch, queue.partition.config)
         queue.partition.resources.file_thread(queue.partition.log.folder).run(work).add_done_callback(
             partial(self._checked, queue, queue.ready[0])
         )
 
     def _checked(self, queue: PartitionQueue, waiting: QueuedBatch, check: asyncio.Future[memoryview]) -> None:
-        queue.is_writing = False
+        queue.thread_work = None
         error = check.exception()
         if queue.is_handed_over:
             return
@@ -554,7 +555,7 @@ class AppendQueue:
 
     def _make_file(self, queue: PartitionQueue) -> None:
         """Create a new segment's file in a thread, because the event loop can't wait for a busy disk."""
-        queue.is_writing = True
+        queue.thread_work = ThreadWork.MAKING_FILE
         log = queue.partition.log
         log.folder.is_made = True
         queue.partition.resources.file_thread(log.folder).run(log.make_file).add_done_callback(
@@ -564,7 +565,7 @@ class AppendQueue:
     def _file_made(
         self, queue: PartitionQueue, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]
     ) -> None:
-        queue.is_writing = False
+        queue.thread_work = None
         log.file_error = made.exception()
         if log.file_error is None:
             log.adopt_file(*made.result())
@@ -574,7 +575,7 @@ class AppendQueue:
 
     def _written(self, queue: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
         """Called when a thread has written the first batch, or has failed to."""
-        queue.is_writing = False
+        queue.thread_work = None
         self._report(queue, waiting, outcome)
         self._soon(queue)
 

@@ -6,6 +6,7 @@ A *sender* is a client connection. A *ticket* is the coordinator's permission to
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
 from walrusmq.protocol.errors import KafkaError
@@ -90,22 +91,32 @@ def size_of(batch: memoryview, origin: Origin | None) -> int:
     return len(batch) if origin is None else len(batch) + len(origin.transactional_id)
 
 
+class ThreadWork(Enum):
+    """The steps of an append that would hold up the event loop."""
+
+    MAKING_FILE = auto()
+    CHECKING = auto()
+    WRITING = auto()
+
+
 class PartitionQueue:
     """One partition's queue.
 
-    Each batch is in exactly one of `ready`, `unpacking`, `early` and `parked`, unless a thread is writing it.
+    Each batch is in exactly one of `ready`, `unpacking`, `early` and `parked`, unless a thread is writing it. It
+    enters through `unpacking`, and is appended from the front of `ready`. From there it may step aside into `early` or
+    `parked`, which both lead back to `ready`.
     """
 
     __slots__ = (
         "early",
         "is_due",
         "is_handed_over",
-        "is_writing",
         "parked",
         "parked_batches",
         "partition",
         "ready",
         "refusal",
+        "thread_work",
         "unpacking",
         "waiting_batches",
         "waiting_bytes",
@@ -126,8 +137,8 @@ class PartitionQueue:
         self.waiting_bytes = 0
         self.waiting_batches = 0
 
-        self.is_writing = False
-        """Whether a thread is checking or writing the first batch, or creating its file."""
+        self.thread_work: ThreadWork | None = None
+        """What a thread is doing for the first batch. The others wait for it."""
         self.is_due = False
         """Whether a call to process this queue is already scheduled on the event loop."""
         self.is_handed_over = False
@@ -145,7 +156,7 @@ class PartitionQueue:
         Parked batches don't count: they delay only their own producer, whose next batch needs a ticket too, and is
         parked behind them.
         """
-        return self.waiting_batches > self.parked_batches or self.refusal is not None or self.is_writing
+        return self.waiting_batches > self.parked_batches or self.refusal is not None or self.thread_work is not None
 
     def park(self, producer_id: int, waiting: QueuedBatch) -> bool:
         """Hold a batch until its producer has a ticket. Returns True if the caller must request that ticket."""

@@ -135,15 +135,20 @@ class JournalFile:
         cycle, frames, intact_bytes, end = _scan(data)
         if frames:
             self._cycle = cycle
-            self.number = _CYCLE.unpack(cycle)[1]
+            self.number = _number_of(cycle)
             self.position = end
 
         self.has_valid_start = _has_valid_start(data)
-        has_bad_end = bool(cycle) and data.startswith(cycle, end)
-        used_bytes = len(data) if has_bad_end else end
-        last_start = end if has_bad_end or not frames else end - _FRAME.size - len(frames[-1])
-        self.synced_bytes = last_start + -last_start % GROWTH_BYTES
-        self.verdict = judge(used_bytes, intact_bytes, is_followed=intact_bytes < end or (is_followed and bool(frames)))
+
+        # Each frame before the last one that was begun had been synced, and so had the file's size at that time.
+        has_bad_last_frame = bool(cycle) and data.startswith(cycle, end)
+        last_frame_start = end if has_bad_last_frame or not frames else end - _FRAME.size - len(frames[-1])
+        self.synced_bytes = last_frame_start + -last_frame_start % GROWTH_BYTES
+
+        # Damage before an intact frame, of this file or of the other, isn't a torn write.
+        has_later_frames = intact_bytes < end or (is_followed and bool(frames))
+        used_bytes = len(data) if has_bad_last_frame else end
+        self.verdict = judge(used_bytes, intact_bytes, is_followed=has_later_frames)
         return frames
 
     def clear(self) -> None:
@@ -221,18 +226,42 @@ def _last_cycle(data: bytes) -> bytes:
 
     Returns no bytes if the file was cleared.
     """
-    first = data[: _CYCLE.size]
-    if len(data) < _FRAME.size or (not any(data[: _FRAME.size]) and any(data[_FRAME.size :][:ENTRY_BYTES])):
+    if _is_cleared(data):
         return b""
-    if first.startswith(_KIND) and _frame_at(data, 0, first) is not None:
+
+    first = data[: _CYCLE.size]
+    has_header = first.startswith(_KIND)
+    if has_header and _frame_at(data, 0, first) is not None:
         return first
-    cycles = (cycle for _, cycle, _ in _intact_frames(data, _KIND))
-    last = max(cycles, key=lambda cycle: _CYCLE.unpack(cycle)[1], default=b"")
-    if not first.startswith(_KIND):
-        return last
-    # a torn first frame has a higher number than the frames that an earlier cycle has left behind it
-    is_torn = not last or (_CYCLE.unpack(first)[1] > _CYCLE.unpack(last)[1] and first[-8:] != last[-8:])
-    return first if is_torn and not (last and _frame_at(data, 0, last) is not None) else last
+
+    # The first frame is bad. Either a crash has torn it, and the intact frames are left over from an earlier cycle,
+    # or it is corrupt, and they belong to its own cycle.
+    latest = max((cycle for _, cycle, _ in _intact_frames(data, _KIND)), key=_number_of, default=b"")
+    if not has_header:
+        return latest
+    if not latest:
+        return first
+
+    is_newer = _number_of(first) > _number_of(latest) and _salt_of(first) != _salt_of(latest)
+    has_only_a_bad_header = _frame_at(data, 0, latest) is not None
+    return first if is_newer and not has_only_a_bad_header else latest
+
+
+def _is_cleared(data: bytes) -> bool:
+    """`JournalFile.clear` zeroes the first frame's header, and leaves its first entry."""
+    if len(data) < _FRAME.size:
+        return True
+    return not any(data[: _FRAME.size]) and any(data[_FRAME.size : SHRUNK_BYTES])
+
+
+def _number_of(cycle: bytes) -> int:
+    number: int = _CYCLE.unpack(cycle)[1]
+    return number
+
+
+def _salt_of(cycle: bytes) -> bytes:
+    salt: bytes = _CYCLE.unpack(cycle)[2]
+    return salt
 
 
 def _scan(data: bytes) -> _Scan:

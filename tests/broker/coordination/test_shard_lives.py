@@ -94,7 +94,7 @@ class Coordinator:
 
     def do(self, shard, *effects):
         shard.effects += effects
-        self.shards.act(shard)
+        self.shards.run_effects(shard)
 
     def request(self, shard):
         to = self.shards.waiting(shard, "dropped")

@@ -49,7 +49,7 @@ class Shard:
     def waiting(self, shard, answer_if_dropped):
         return Deferred()
 
-    def act(self, shard):
+    def run_effects(self, shard):
         pass
 
     def remove(self, removals, to):

@@ -29,7 +29,7 @@ def expire(node, clock: StoppedClock, seconds: float) -> None:
     clock.run_for(seconds, node)
     shard = node.coordinator.shard("g")
     shard.tick("g", node.coordinator.now_ms())
-    node.coordinator.shards.act(shard)
+    node.coordinator.shards.run_effects(shard)
 
 
 async def test_a_classic_group_says_why_it_rebalances(tmp_path, caplog) -> None:

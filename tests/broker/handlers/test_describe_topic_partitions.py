@@ -1,6 +1,5 @@
 """DescribeTopicPartitions: topics in order, page by page."""
 
-from dataclasses import replace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -9,12 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode, answer
 from support.metadata.image_commands import create, roll
-from support.metadata.made_up_images import image_with
 
 from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIONS, describe_topic_partitions
-from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, ResourceType, SetConfigs
-from walrusmq.broker.metadata.members import DRAINING
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
 from walrusmq.runtime.timing import time_slicer
@@ -214,31 +210,3 @@ def test_a_partitions_segments_are_split_only_if_they_fill_a_whole_page_and_the_
     monkeypatch.setattr("walrusmq.broker.handlers.describe_topic_partitions.MAX_PAGE_SEGMENTS", 4)
 
     assert segment_pages(sealed_counts, limit) == pages
-
-
-@pytest.mark.parametrize(
-    ("name", "draining", "include_copies", "members"),
-    [
-        (OFFSETS_TOPIC, 2, False, [[1], [2, 3], [3], [1, 3]]),
-        (OFFSETS_TOPIC, 1, False, None),
-        (OFFSETS_TOPIC, 2, True, None),
-        ("t", 2, False, None),
-    ],
-)
-def test_an_earlier_drain_command_does_not_see_its_node_in_offset_segments_that_do_not_need_it(
-    name: str, draining: int, include_copies: bool, members: list[list[int]] | None
-) -> None:
-    node = FakeNode()
-    node.image = image = image_with(sealed=[(1, 2), (2, 3), (2, 3)])
-    topic = image.topics_by_name[name] = image.topics_by_name.pop("t")
-    topic.name = name
-    topic.partitions[0].sealed[2] = replace(topic.partitions[0].sealed[2], size_bytes=0)
-    marked = [NamedValue(name=DRAINING, value="true")]
-    node.apply(SetConfigs(resource_type=ResourceType.BROKER, name=str(draining), configs=marked))
-    request = DescribeTopicPartitionsRequest(
-        include_segments=True, sealed_segment_limit=9, include_copies=include_copies
-    )
-
-    (described,) = answer(describe_topic_partitions, request, node, 0).topics[0].partitions
-
-    assert [segment.members for segment in described.segments] == (members or [[1, 2], [2, 3], [2, 3], [1, 2, 3]])

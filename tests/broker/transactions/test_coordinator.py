@@ -550,12 +550,12 @@ async def test_a_transaction_gives_tickets_until_its_commit_is_stored_and_then_c
 
         own_shard = coordinator.shards.of("x")
         with monkeypatch.context() as patch:
-            patch.setattr(coordinator.shards, "act", lambda _: None)  # holds the write back
+            patch.setattr(coordinator.shards, "run_effects", lambda _: None)  # holds the write back
             committing = asyncio.create_task(producer.commit())
             await until(lambda: own_shard.effects)
             assert ask_for_ticket(node, "x", *identity).result() == coordinator.describe("x").number
 
-        coordinator.shards.act(own_shard)
+        coordinator.shards.run_effects(own_shard)
         assert await committing == 0
 
         late = ask_for_ticket(node, "x", *identity)

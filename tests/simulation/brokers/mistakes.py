@@ -411,7 +411,9 @@ SICK_DISKS = (
         sick_disks.STAYS,
         (
             Edit(
-                "broker.cluster.controller:Controller.heartbeat", "bool(self.disk_failures.healthy_majority())", "True"
+                "broker.cluster.controller:Controller.heartbeat",
+                "bool(self.disk_failures.prove_healthy_majority())",
+                "True",
             ),
         ),
     ),

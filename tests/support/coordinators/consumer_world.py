@@ -62,7 +62,7 @@ class World:
 
     def act(self) -> None:
         if self.group is not None:
-            self.shard.collect(self.group)
+            self.shard.collect_effects(self.group)
         self._drain()
 
     def _drain(self) -> None:

@@ -120,7 +120,7 @@ async def rebalance(node: Services, name: str) -> None:
         consumer_requests.rebalance(group, node.groups().now_ms())
     else:
         group.rebalance(node.groups().now_ms())
-    node.groups().act(group)
+    node.groups().run_effects(group)
 
 
 async def delete_groups(watchers: Sequence[RemovedMembers], node: Services, partition: Partition) -> None:

@@ -65,7 +65,7 @@ class Coordinator:
             to(answer_if_dropped)
         return to
 
-    def act(self, shard):
+    def run_effects(self, shard):
         """Only what the shard has collected."""
         self.world._drain()
         self.world.finish(self.refusal)
