@@ -1,18 +1,20 @@
 """Polls all nodes for the offsets of their partitions and groups, for the overview page and ``/metrics/kafka``."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from copy import copy
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.activity.record_times import sealed_at
-from walrusmq.broker.activity.unreported import Unreported, find_unreported
-from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.arrivals import Arrivals
 from walrusmq.findings.nodes import clock_ahead_ms
 from walrusmq.protocol.acls import Operation, ResourceType
+from walrusmq.protocol.coverage import Coverage, ListedShards
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
@@ -26,6 +28,8 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesRequest,
     DescribeRecordTimesResponse,
 )
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.segments.segment import PartitionKey
 
 if TYPE_CHECKING:
     from walrusmq.broker.activity.own_activity import OwnActivity
@@ -40,9 +44,6 @@ RETRY_PAUSES_S = (0.01, 0.04, 0.15, 0.4)
 """The pauses before the leaders are asked again for partitions that have moved, or are still loading."""
 PARTITIONS_PER_REQUEST = 1_000
 """Each may have 20 samples, and a response is encoded in one step."""
-
-type PartitionKey = tuple[bytes, int]
-"""A topic's id, and an index."""
 
 
 class OpenEnd(NamedTuple):
@@ -317,3 +318,50 @@ class ClusterActivity:
             ahead_ms = clock_ahead_ms(response.health.clock_ms, began_ms=began_ms, ended_ms=self._clock.now_ms())
             self.clocks_ahead_ms[node_id] = ahead_ms
         return response
+
+
+@dataclass(slots=True)
+class Unreported:
+    """The partitions that no report covers."""
+
+    group_shards: list[PartitionKey] = field(default_factory=list)
+    transaction_shards: list[PartitionKey] = field(default_factory=list)
+    partitions: set[PartitionKey] = field(default_factory=set)
+    """Those with records. Their leaders always have them open, and so report them."""
+
+
+def find_unreported(
+    image: ClusterImage, reports: Sequence[DescribeActivityResponse], used: Container[PartitionKey]
+) -> Steps[Unreported]:
+    """``used`` has partitions that are known to have records, even if they have no sealed segment yet."""
+    unreported = Unreported(
+        group_shards=_missing_shards(image, OFFSETS_TOPIC, (report.group_shards for report in reports)),
+        transaction_shards=_missing_shards(
+            image, TRANSACTIONS_TOPIC, (report.transaction_shards for report in reports)
+        ),
+    )
+
+    reported: set[PartitionKey] = set()
+    for report in reports:
+        reported.update(zip(report.partitions.topic_ids, report.partitions.indexes, strict=True))
+        yield
+
+    for topic in list(image.topics.values()):
+        for index, partition in enumerate(topic.partitions):
+            key = topic.id, index
+            if key not in reported and (partition.sealed or key in used):
+                unreported.partitions.add(key)
+        yield
+    return unreported
+
+
+def _missing_shards(image: ClusterImage, topic_name: str, listed: Iterable[ListedShards]) -> list[PartitionKey]:
+    topic = image.topics_by_name.get(topic_name)
+    if topic is None:
+        return []
+
+    coverage = Coverage()
+    coverage.add(ListedShards(count=len(topic.partitions)))
+    for shards in listed:
+        coverage.add(shards)
+    return [(topic.id, index) for index in coverage.missing]

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from walrusmq.broker.activity.cluster_activity import ClusterActivity, PartitionKey, RecordPlace
+from walrusmq.broker.activity.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.activity.lag import OffsetSample, is_out_of_reach, next_record, partition_lag, readings
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image_parts import TopicImage
@@ -15,6 +15,7 @@ from walrusmq.findings.trends import Outlook, Trend, find_trend, read_rates
 from walrusmq.protocol.lag import BEHIND_S
 from walrusmq.protocol.messages.clients import UNMOVED_MS, ClientReport
 from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.segments.segment import PartitionKey
 
 MAX_SUSPECTS = 5_000
 """The limit on unmoved offsets with unread records. Further groups are only reported as behind."""

@@ -3,7 +3,7 @@
 A cluster below feature level 10 is *old*. It is upgraded by stopping all its nodes, and starting this version on each.
 
 - ``gate`` keeps a starting node from serving until its cluster has risen, and from running beside an old node.
-- ``old_folders`` prepares a data folder of 0.4.0 or earlier, and ``old_logs`` its open logs.
+- ``old_folders`` prepares a data folder of 0.4.0 or earlier, and its open logs.
 - ``level_steps`` converts the metadata when the level rises. ``agreed_values`` is how level 9 shared settings.
 - ``old_recovery`` drops lost nodes from a cluster without replicas.
 - ``old_defaults`` and ``old_snapshots`` make up for what old snapshots in an object store don't say.

@@ -6,6 +6,6 @@
 - ``diagnostics`` answers the questions of ``walrusmq doctor`` and the overview, with the files below.
 - ``clients`` lists the connections, and finds the producers and groups that ``walrusmq doctor`` warns of.
   ``unmoved_offsets`` is its evidence of stuck groups.
-- ``load`` measures how long requests wait, and each connection's rates. ``busy_clients`` names the causes.
+- ``load`` measures how long requests wait, and each connection's rates.
 - ``own_findings`` has the findings for ``walrusmq doctor`` and the page that only this node can compute.
 """

@@ -2,20 +2,22 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from heapq import nsmallest
+from heapq import nlargest, nsmallest
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.monitoring.busy_clients import describe_load
 from walrusmq.broker.monitoring.load import LoadWatch
 from walrusmq.broker.monitoring.unmoved_offsets import find_fully_spread, find_read_rates, find_unmoved_offsets
 from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.protocol.messages.clients import (
     UNMOVED_MS,
+    BusyClient,
     ClientConnection,
     ClientQuery,
     ClientReport,
     FlappingGroup,
+    NodeLoad,
     OneRecordProducer,
     WrittenTopic,
 )
@@ -26,6 +28,8 @@ from walrusmq.runtime.timing.time_slicer import Steps, batches
 if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.monitoring.load import LoadWatch
     from walrusmq.broker.security.authorizer import Access
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.listener import Listener
@@ -40,6 +44,13 @@ OPEN_ONE_RECORD_CONNECTIONS = 100
 ONE_RECORD_S = 60.0
 #: The limit on the producers and on the groups in a report of troubles. The worst come first.
 MAX_TROUBLES = 20
+
+MAX_NAMED = 3
+MIN_SHARE = 0.1
+"""A client or topic is named only if it has this share of the busiest one's load."""
+MAX_TOPICS_OF_CONNECTION = 20
+BYTES_PER_REQUEST = 10_000
+"""For the ranking, this many bytes count as one more request."""
 
 
 class Clients:
@@ -194,3 +205,49 @@ def _find_flapping_groups(coordinator: GroupCoordinator, access: Access, report:
             )
         yield
     report.flapping_groups = nsmallest(MAX_TROUBLES, found, lambda group: -group.rounds)
+
+
+def describe_load(watch: LoadWatch, image: ClusterImage, access: Access) -> Steps[NodeLoad]:
+    """Requests aren't counted by topic, so a connection's topics share its load equally."""
+    clients: dict[tuple[str, str], BusyClient] = {}
+    topics: Counter[str] = Counter()
+
+    for connection in watch.connections():
+        yield
+        rates = watch.rates(connection)
+        if not rates.requests:
+            continue
+
+        program = (connection.client_id, connection.client_host)
+        client = clients.setdefault(program, BusyClient(client_id=connection.client_id, host=connection.client_host))
+        client.requests_per_s += rates.requests
+        client.bytes_per_s += rates.received_bytes + rates.sent_bytes
+        client.writes |= bool(connection.activity.writes)
+        client.lacks_idempotence |= any(not writing.is_idempotent for writing in connection.activity.writes.values())
+
+        names = _topics(connection, image)
+        for name in filter(access.sees, names):
+            topics[name] += _cost(rates.requests, rates.received_bytes + rates.sent_bytes) // len(names)
+
+    costs = {program: _cost(client.requests_per_s, client.bytes_per_s) for program, client in clients.items()}
+    return NodeLoad(
+        wait_ms=round(watch.wait_s * 1000),
+        cpu_share=watch.cpu_share,
+        requests_per_s=sum(client.requests_per_s for client in clients.values()),
+        clients=[clients[program] for program in _busiest(costs)],
+        topics=_busiest(topics),
+    )
+
+
+def _topics(connection: Connection, image: ClusterImage) -> list[str]:
+    keys = islice(chain(connection.activity.writes, connection.activity.reads), MAX_TOPICS_OF_CONNECTION)
+    return [topic.name for topic in map(image.topic, keys) if topic is not None]
+
+
+def _cost(requests: float, size_bytes: float) -> int:
+    return round(requests * BYTES_PER_REQUEST + size_bytes)
+
+
+def _busiest[K](costs: dict[K, int]) -> list[K]:
+    ranked = nlargest(MAX_NAMED, costs, key=lambda key: costs[key])
+    return [key for key in ranked if costs[key] >= MIN_SHARE * costs[ranked[0]]]

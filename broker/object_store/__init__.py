@@ -2,8 +2,8 @@
 
 ``assembly`` builds it all. A part that reacts to metadata commands does so in its method `follow`.
 
-``bucket`` talks to the store, with a ``part_feed`` for each multipart upload. ``objects`` is the format of a stored
-segment. ``store_options`` chooses between the settings and the cloud's variables.
+``bucket`` talks to the store. ``objects`` is the format of a stored segment.
+``store_options`` chooses between the settings and the cloud's variables.
 
 - ``claim`` finds the folder in which this cluster may write, and ``turns`` keeps clones out. ``health`` tells what
   fails, and ``availability`` whether the store is down. ``scans`` walks through the metadata's segments.

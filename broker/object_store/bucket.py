@@ -9,15 +9,14 @@ import stat
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from walrusmq._extras import the_extra
 from walrusmq.broker.bucket_interface import Bucket, ListedObject
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS
-from walrusmq.broker.object_store.part_feed import PartFeed
 from walrusmq.broker.object_store.store_options import open_cloud_store, report_overruled
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
@@ -359,3 +358,48 @@ def _sync_up_to(top: str, path: str) -> None:
         files.close(fd)
     while len(path := os.path.dirname(path)) > len(top):
         files.sync_folder(path)
+
+
+class PartFeed:
+    """An iterator that no longer uses its source once it is closed.
+
+    obstore reads each part in a task of its own, which outlives a cancelled or failed upload. While that task is inside
+    the source, the source can't be closed.
+    """
+
+    def __init__(self, parts: AsyncIterator[Buffer], on_part: Callable[[], None]) -> None:
+        self.failure: Exception | None = None
+        """What the source has raised. obstore would wrap it in an error of its own."""
+        self._parts = parts
+        self._on_part = on_part
+        self._reader: asyncio.Task[object] | None = None
+        self._is_closed = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Buffer:
+        if self._is_closed:
+            raise asyncio.CancelledError  # an ordinary end would complete a truncated object
+
+        self._reader = asyncio.current_task()
+        try:
+            part = await anext(self._parts, None)
+        except Exception as error:
+            self.failure = error
+            raise
+        finally:
+            self._reader = None
+
+        if part is None:
+            raise StopAsyncIteration
+
+        self._on_part()
+        return part
+
+    async def aclose(self) -> None:
+        """Cancel a read that is in progress, and wait for its end."""
+        self._is_closed = True
+        if self._reader is not None:
+            self._reader.cancel()
+            await asyncio.wait([self._reader])

@@ -2,5 +2,5 @@
 
 - ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
   search finds, and formats it with ``record_forms``. It reads through a ``viewers_client``.
-- ``viewers_registry`` asks a schema registry: ``record_schemas`` decodes records, and ``topic_schemas`` lists versions.
+- ``viewers_registry`` asks a schema registry and lists its versions. With them, ``record_schemas`` decodes records.
 """

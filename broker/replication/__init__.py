@@ -8,7 +8,6 @@ any other change, the segment is sealed, and the next one opens with other membe
 - Reads from followers: ``watermarks`` tells them how far consumers may read, and ``followed_partitions`` serves those.
 - Membership: ``member_changes`` finds the segments that need other members, and ``drops`` takes followers out.
   ``rejoins`` says when a failed node may be a member again.
-- Failover: ``failover`` asks the members how much they have, and ``failover_end`` picks the segment's end. ``warm_up``
-  compiles the codecs for those requests in advance.
+- Failover: ``failover`` asks the members how much they have, and ``failover_end`` picks the segment's end.
 - Sealing: ``seals`` records the end and the next members, after asking them through ``close_requests``.
 """

@@ -9,8 +9,10 @@ import logging
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
 from walrusmq.broker.metadata.changes import ImageReplaced, MetadataChange
+from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
 from walrusmq.broker.metadata.commands import (
     AssignPartition,
+    CommandBatch,
     CreatePartitions,
     CreateTopic,
     DropFollowers,
@@ -38,10 +40,12 @@ from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.broker.replication.seals import Seals
 from walrusmq.broker.replication.stream import ReplicatedSegment, Stream
-from walrusmq.broker.replication.warm_up import compile_codecs
 from walrusmq.broker.replication.watermarks import Watermarks
-from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
+from walrusmq.protocol.codec import codec
+from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest, CloseSegmentsResponse
+from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchWatermarksRequest
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.leader.partition import Partition
@@ -49,6 +53,10 @@ from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.replication")
+
+MESSAGES = (ProbeNodeRequest, ProbeNodeResponse, CloseSegmentsRequest, CloseSegmentsResponse)
+"""The messages that nodes exchange in a failover. Each has only version 0."""
+COMMANDS = (EndSession, DropFollowers, RolloverSegment, CommandBatch)
 
 
 class ReplicationServices:
@@ -219,3 +227,18 @@ class ReplicationServices:
         """Tell the cluster, in the background, that this node may have lost records."""
         if not self._tasks:
             self._tasks.run(self._cluster.report_loss(), "reporting a failed sync")
+
+
+def compile_codecs() -> Steps[None]:
+    """Compile the codecs of a failover's messages. On first use, that would delay each step while producers wait.
+
+    Each step compiles one function, in a few milliseconds.
+    """
+    versions: dict[type, int] = dict.fromkeys(MESSAGES, 0)
+    versions |= {kind.command: len(kind.levels) - 1 for kind in COMMAND_TYPES if kind.command in COMMANDS}
+
+    for message, version in versions.items():
+        yield
+        _ = codec(message, version).decode
+        yield
+        _ = codec(message, version).encode_parts

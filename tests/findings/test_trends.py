@@ -13,7 +13,7 @@ from support.wire.group_members import commit, make_coordinator, stable_member, 
 
 from walrusmq import Acl, Admin, TopicPartition
 from walrusmq.broker.diagnosis import backlogs
-from walrusmq.broker.groups.read_meter import ReadMeter
+from walrusmq.broker.groups.offsets import ReadMeter
 from walrusmq.broker.monitoring import unmoved_offsets
 from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_outlook
 from walrusmq.client import ConnectError

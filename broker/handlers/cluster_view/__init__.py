@@ -1,4 +1,4 @@
-"""What clients are told about the cluster: ``addresses`` and ``partition_placement``, cached in ``image_cache``.
+"""What clients are told about the cluster: ``addresses`` and ``partition_placement``.
 
 ``loopback`` decides who gets another address than an advertised localhost.
 ``failover_waits`` delays a response until a lost leader is replaced. ``listed_nodes`` keeps dead nodes in the list of

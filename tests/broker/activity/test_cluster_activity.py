@@ -6,9 +6,8 @@ from support.nodes.bench import untimed
 from support.nodes.reports import Reporters, Viewer, ends, group
 
 from walrusmq.broker.activity import lag
-from walrusmq.broker.activity.cluster_activity import RecordPlace
+from walrusmq.broker.activity.cluster_activity import RecordPlace, Unreported
 from walrusmq.broker.activity.lag import LagWatch, count_lags
-from walrusmq.broker.activity.unreported import Unreported
 from walrusmq.broker.metadata.commands import DeleteTopic, MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.findings.lags import Lag

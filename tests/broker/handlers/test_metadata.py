@@ -7,7 +7,7 @@ import pytest
 from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
 from walrusmq.broker.forwarding.stale_clients import OWN_SOFTWARE
-from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
+from walrusmq.broker.handlers.cluster_view.view_state import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverSegment
 from walrusmq.broker.server.handling import EncodedResponse

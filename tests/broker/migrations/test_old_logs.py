@@ -4,7 +4,7 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.segments.segment_stores import TOPIC_ID
 
-from walrusmq.broker.migrations.old_logs import add_empty_logs, mark_old_gaps
+from walrusmq.broker.migrations.old_folders import add_empty_logs, mark_old_gaps
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.log.checkpoint import RecoveryPoint, write_clean_shutdown
 from walrusmq.segments.log.partition_folder import folder_name

@@ -12,8 +12,8 @@ from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, AssignPartition, MarkLeaving
 from walrusmq.broker.monitoring import own_findings
-from walrusmq.broker.monitoring.busy_clients import describe_load
 from walrusmq.broker.monitoring.catching_up import CHECKING, CatchingUp, MissingReplicas, lacking_on
+from walrusmq.broker.monitoring.clients import describe_load
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S
 from walrusmq.protocol.messages.clients import BusyClient, NodeLoad

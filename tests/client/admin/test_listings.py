@@ -13,8 +13,7 @@ from support.nodes.moving_groups import GROUPS, move, moving_groups
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.activity import cluster_activity
-from walrusmq.broker.activity.cluster_activity import ClusterActivity
-from walrusmq.broker.activity.unreported import Unreported, find_unreported
+from walrusmq.broker.activity.cluster_activity import ClusterActivity, Unreported, find_unreported
 from walrusmq.broker.coordination import shards
 from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.gateway.by_name import MAX_LISTING_ROUNDS

@@ -7,11 +7,11 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from walrusmq.cli.connecting.user_folder import is_ours, user_folder
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.serve.ready_file import JsonFile
 from walrusmq.runtime.disk import shared_files
 from walrusmq.runtime.network.dialing import dial_blocking
+from walrusmq.runtime.system import system
 
 USUAL = "127.0.0.1:9092"
 PROBE_TIMEOUT_S = 0.2
@@ -84,3 +84,18 @@ def _listens(address: str) -> bool:
     except OSError:
         return False
     return True
+
+
+def user_folder() -> Path:
+    """Return the folder's path. The folder may not exist yet."""
+    if base := os.environ.get("XDG_RUNTIME_DIR"):
+        return Path(base, "walrusmq")
+    return system.user_folder()
+
+
+def is_ours(folder: Path) -> bool:
+    """Check the owner: in /tmp, another user could create the folder to redirect us to their broker."""
+    try:
+        return system.user_id() in (folder.stat().st_uid, None)
+    except FileNotFoundError:
+        return False

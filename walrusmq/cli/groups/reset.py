@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
@@ -12,7 +12,6 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.groups.lags import (
     topics_of,
 )
-from walrusmq.cli.groups.reset_slips import After, Before, Plan, tell_of_new_group, tell_of_skips, warn_of_missing_place
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.groups.watch import (
     find_group,
@@ -26,9 +25,11 @@ from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, tell
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
-from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
+from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
 from walrusmq.client.network.servers import Servers
+from walrusmq.findings import wording
+from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
@@ -49,6 +50,9 @@ type Chosen = Mapping[str, Sequence[int] | None]
 """Partitions by topic. None stands for all of them."""
 
 _WITH_PARTITIONS = re.compile(r"([^:]+):([0-9]{1,9}(?:, ?[0-9]{1,9})*)")
+
+type Before = Mapping[TopicPartition, int | None]
+type After = Mapping[TopicPartition, int]
 
 
 def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment | int | None:
@@ -319,3 +323,54 @@ def _as_timestamp_ms(number: int) -> int | None:
         if FIRST_TIMESTAMP_S <= number // ticks <= clocks.wall_s() + YEAR_S:
             return number * 1000 // ticks
     return None
+
+
+class Plan(NamedTuple):
+    """A group's offsets before and after a reset. ``firsts`` says where the partitions begin."""
+
+    group: str
+    before: Before
+    after: After
+    firsts: After
+    is_shared: bool
+
+    def skipped(self) -> dict[TopicPartition, int]:
+        """By how many offsets the group passes over stored records, in each partition where it has an offset."""
+        olds = {where: max(old, self.firsts.get(where, 0)) for where, old in self.before.items() if old is not None}
+        return {where: new - olds[where] for where, new in self.after.items() if olds.get(where, new) < new}
+
+
+def warn_of_missing_place(plan: Plan, to: Moment | None, doubts: Doubts) -> None:
+    """The end stands in for a place beyond it. That matters only if the group then passes over records."""
+    if not _passes_records(plan):
+        return
+
+    if isinstance(to, datetime) and (ahead_s := to.timestamp() - clocks.wall_s()) >= 1:
+        advice = "A time without a zone is local: add Z for UTC"
+        doubts.add(f"that time is {duration_text(ahead_s)} in the future, so it means the end. {advice}")
+    elif isinstance(to, int) and to > max(plan.after.values()):
+        doubts.add(f"no partition has offset {to}, so it means the end: use --to latest for that")
+
+
+def _passes_records(plan: Plan) -> bool:
+    return any(new > max(plan.before.get(where) or 0, plan.firsts[where]) for where, new in plan.after.items())
+
+
+def tell_of_skips(plan: Plan) -> None:
+    """Say how many unread records the group passes over."""
+    if not (skipped := plan.skipped()):
+        return
+
+    records = counted(sum(skipped.values()), "unread record")
+    skip = wording.command("groups skip", plan.group)
+    keeping = "" if plan.is_shared else f". {skip} skips one bad record, and keeps it"
+    tell(f"This skips up to {records}, in {listed(skipped)}{keeping}.", err=True)
+
+
+def tell_of_new_group(name: str, doubts: Doubts, *, is_live: bool) -> None:
+    """With ``--live``, the user has stated that the group exists."""
+    finding = f"is no group {name}, so the reset creates it"
+    if is_live:
+        doubts.add(f"there {finding}, although --live is for one that runs")
+    else:
+        tell(f"There {finding}. `walrusmq groups list` shows the others.", err=True)

@@ -1,7 +1,7 @@
 """``walrusmq topics``: list, create, describe, change, delete and restore topics."""
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -14,7 +14,6 @@ from walrusmq.cli.output.terminal import is_terminal
 from walrusmq.cli.parsing.commands import Failed, Group, by_name, confirm, json_option, listed, show_result, tell
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.parsing.moments import parse_moment
-from walrusmq.cli.topics.amounts import amount_in_words
 from walrusmq.cli.topics.replicas import (
     AUTO,
     Replicas,
@@ -572,3 +571,11 @@ async def erase(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None
 
         await undo.erase(admin, name, validate_only=False)
         show_result(as_json, {"topic": name, "erased": True}, f"erased what was deleted of {name}")
+
+
+def amount_in_words(counts: Collection[int]) -> str:
+    """The sum of the partitions' counts, as "records" if all were read, and otherwise as "offsets"."""
+    from walrusmq.protocol.lag import MAX_COUNTED_OFFSETS
+
+    is_exact = all(count <= MAX_COUNTED_OFFSETS for count in counts)
+    return counted(sum(counts), "record" if is_exact else "offset")

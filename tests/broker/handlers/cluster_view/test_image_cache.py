@@ -1,6 +1,6 @@
 """A cache that is valid until the cluster image changes."""
 
-from walrusmq.broker.handlers.cluster_view.image_cache import ImageCache
+from walrusmq.broker.handlers.cluster_view.view_state import ImageCache
 from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 
