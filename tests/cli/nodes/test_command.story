@@ -98,6 +98,7 @@ $ node remove 1
 ~ 0 s: DescribeCluster [2]
 ! note: a limit goes: set it
 ! note: node 2 is the last in rack east. With 2 racks left, losing one can stop the cluster
+~ 0 s: DescribeCluster []
 ~ 0 s: UnregisterBroker (2, False)
 | 2 left
 ~ 1 s: UnregisterBroker (2, False)
@@ -121,6 +122,7 @@ $ node remove 1
 ! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ! Cluster: 127.0.0.1:19091
 ! Remove node 3 anyway? [y/N]: Y
+~ 0 s: DescribeCluster []
 ~ 0 s: UnregisterBroker (3, True)
 | node 3 is removed. You can delete its data folder.
 >>> cluster(copies=short)
@@ -147,12 +149,14 @@ $ node remove 3
 < no
 ~ 0 s: DescribeCluster [3]
 ! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
+~ 0 s: DescribeCluster []
 ~ 0 s: UnregisterBroker (3, False)
 | node 3 is removed. You can delete its data folder.
 >>> cluster(copies=short); answers("1 left")
 % node remove 3 --json --force
 ~ 0 s: DescribeCluster [3]
 ! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
+~ 0 s: DescribeCluster []
 ~ 0 s: UnregisterBroker (3, False)
 ! 1 left
 ~ 1 s: UnregisterBroker (3, False)
@@ -161,6 +165,7 @@ $ node remove 3
 >>> cluster(); answers("a", "b", "c"); interrupt(0.5)
 $ node remove 3
 ~ 0 s: DescribeCluster [3]
+~ 0 s: DescribeCluster []
 ~ 0 s: UnregisterBroker (3, False)
 | a
 !
@@ -169,6 +174,7 @@ $ node remove 3
 >>> cluster(); lose("UnregisterBroker")
 $ node remove 3
 ~ 0 s: DescribeCluster [3]
+~ 0 s: DescribeCluster []
 ! walrusmq node remove: UnregisterBroker failed (lost)
 = exit 1
 
