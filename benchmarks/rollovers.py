@@ -20,7 +20,6 @@ from confluent_kafka.cimpl import NewTopic
 from benchmarks.local_cluster import LocalNode, local_cluster
 from benchmarks.target import PATIENCE_S, Target
 from benchmarks.throughput import Figure, consume, produce
-from walrusmq.cli.topics.rollover import refused_rollovers
 from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client import Admin
 
@@ -159,8 +158,8 @@ def forwarded_reads(scale: float) -> Figure:
 
 async def _move(target: Target, leader: int) -> None:
     async with Admin(target.bootstrap) as admin:
-        async for refused in refused_rollovers(admin, TOPIC, [0], leader):
-            raise RuntimeError(f"the rollover was refused: {refused.error_message}")
+        if refusals := await admin.roll_over(TOPIC, partitions=[0], to=leader):
+            raise refusals[0]
 
 
 @contextlib.contextmanager
@@ -170,8 +169,8 @@ def _rolled_over_each_second(node: LocalNode) -> Iterator[None]:
     async def roll_over() -> None:
         async with Admin(node.target.bootstrap) as admin:
             while not is_done.is_set():
-                async for refused in refused_rollovers(admin, TOPIC, [0]):
-                    raise RuntimeError(f"the rollover was refused: {refused.error_message}")
+                if refusals := await admin.roll_over(TOPIC, partitions=[0]):
+                    raise refusals[0]
                 await asyncio.sleep(1.0)
 
     with ThreadPoolExecutor(1) as thread:
