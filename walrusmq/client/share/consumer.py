@@ -221,6 +221,8 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         """Send pending acknowledgements, release all unanswered records, leave the group, and disconnect.
 
         A running `process` is cut short: see `stop_processing`. Raises NotAcknowledged as `commit` does.
+
+        After ``sys.exit``, Ctrl-C or a cancellation, the unanswered records are put back instead.
         """
         await self._shut_down()
         if not self._cluster.is_forked:
@@ -474,6 +476,8 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
 
         Raises NotAcknowledged, which lists the acknowledgements that have failed since the last commit. Their records
         may come again.
+
+        An acknowledgement fails if its lock has expired, or if the connection or the leader has changed.
         """
         self._cluster.check_caller()
         links = self._open().links
@@ -541,6 +545,9 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, and puts their
         records back. In both cases, the handlers get up to ``stop_timeout_ms`` to end. With ``idle_timeout_ms``, this
         also returns after that long without work.
+
+        Don't block the event loop in a handler, since the locks then can't be renewed. At its exit, Python still waits
+        for handlers that run in threads.
 
         >>> async def work(job):
         ...     print("working on", job.value)
