@@ -87,6 +87,9 @@ class SchemaSerializer(LoadingSerializer):
     Values may be dicts, dataclasses, pydantic models or instances of generated Protobuf classes. You can also call
     it yourself, as ``serializer(value, topic)`` or ``await serializer.encode(value, topic)``.
 
+    A value that doesn't fit raises a ValueError, and an incompatible schema a RegistryError. In a running event loop, a
+    plain call raises SchemaUnavailable until the schema is loaded, so await `encode` there.
+
     Args:
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
         schema: A dataclass or a pydantic model, which gives its own schema, a generated Protobuf class, or a union of
@@ -274,6 +277,22 @@ class SchemaDeserializer[T = Any](LoadingDeserializer):
     waits as it does for brokers, and then raises SchemaUnavailable. You can also call it yourself, as
     ``deserializer(data)`` or ``await deserializer.decode(data)``.
 
+    With a union as ``into``, a record's namespace doesn't matter. These rules apply too:
+
+    - If a JSON Schema has no title or is itself a union, the classes need a ``Literal`` field with other values in
+      each, such as ``kind: Literal["paid"]``.
+    - One class, as in ``into=Paid``, takes a record of any name if the fields fit. To take only records named ``Paid``,
+      write ``into=Paid | None``.
+    - If an Avro union has a record with a class's name, its other records never become that class. This also holds in a
+      field.
+    - When reading, fields that the class lacks are ignored. A field that the record lacks gets its default, or ``None``
+      if its annotation allows that.
+    - A record that doesn't fit the class raises ``Unreadable``, which names the field. A model's validators and a
+      dataclass's ``__post_init__`` run as usual.
+    - A dataclass's field with another annotation, such as a ``TypedDict`` or a type variable, gets the decoded value
+      unchecked.
+    - A class whose one argument takes the whole value, such as ``Envelope(content: dict)``, is called like a function.
+
     Args:
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
         into: A dataclass, a pydantic model, a generated Protobuf class, or a function that converts each decoded value.
@@ -430,7 +449,12 @@ class SchemaDeserializer[T = Any](LoadingDeserializer):
         return found
 
     async def decode(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> T:
-        """Decode a key or value outside a consumer. Raises DoesNotFit and RegistryError."""
+        """Decode a key or value outside a consumer. Raises DoesNotFit and RegistryError.
+
+        Calling the deserializer itself waits for the registry at each new schema. In a running event loop, that raises
+        SchemaUnavailable instead, so await this there. Without ``into``, Protobuf gives its JSON mapping, in which
+        64-bit integers are strings.
+        """
         if (missing := self.missing(data, headers, is_key=is_key)) is not None:
             await self.load(missing)
         return self(data, headers, is_key=is_key)
