@@ -67,6 +67,9 @@ A dump may also have handwritten lines such as `{"key": "k", "value": {"price": 
 `rpk topic consume` or `kafkactl consume -o json -k --print-timestamps`. rpk loses binary data, and kafkactl's is loaded
 as base64 text. Kafka UI and Redpanda Console save decoded records, so for the exact bytes choose "Include raw data" in
 Console.
+
+An edited `value_decoded` or `key_decoded` is encoded with the schema that its record names. An unedited record keeps
+its bytes.
 """
 EXAMPLES = """
     walrusmq produce orders 'first order'              # one record
