@@ -78,7 +78,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
     only committed records. With Kafka, pass ``auto_offset_reset="earliest"`` and ``isolation_level="read_committed"``.
 
     If the worker is killed, each record that it has fetched ahead loses one delivery. Apache Kafka can't take a record
-    back, so there, use `batches` or a high `concurrency` for quick jobs.
+    back, so there, use `batches` or a high ``concurrency`` for quick jobs.
 
     Args:
         bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
