@@ -9,4 +9,5 @@
 - ``member_data`` decodes the subscriptions and assignments of classic groups.
 - ``acls`` and ``scram`` are what clients and broker share of authorization and authentication.
   ``gaps`` and ``lag`` are their common rules for counting offsets, and ``topic_partition`` names a partition.
+  ``topic_pages`` joins the pages of DescribeTopicPartitions.
 """

@@ -11,6 +11,8 @@ NOBODY = -1
 """The id of a leader or controller that isn't known."""
 NO_TOPIC_ID = bytes(16)
 """The id of every topic on a broker that doesn't give topics ids."""
+CREATION_TIMEOUT_S = 5.0
+"""How long to retry an unknown topic, which a broker may be creating."""
 MAX_TOPIC_NAME_LENGTH = 249
 """Kafka's limit."""
 

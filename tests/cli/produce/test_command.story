@@ -53,7 +53,7 @@ $ produce new -
 $ produce 'bad name' a
 ! walrusmq produce: topic bad name: INVALID_TOPIC_EXCEPTION (a name has 1 to 249 ASCII letters, digits, dots, underscores or hyphens, and is not "." or ".."). Nothing was sent.
 = exit 1
->>> alter("Metadata", {"name": "never"}, partitions=[], error_code=3); patch.setattr("walrusmq.client.network.cluster.CREATION_TIMEOUT_S", 0.25)
+>>> alter("Metadata", {"name": "never"}, partitions=[], error_code=3); patch.setattr("walrusmq.cli.produce.target.CREATION_TIMEOUT_S", 0.25)
 >>> watch("Metadata", lambda asked: asked.allow_auto_topic_creation, when=lambda asked: asked.topics)
 $ produce never a
 ~ 0 s: Metadata False

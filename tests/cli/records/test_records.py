@@ -156,7 +156,7 @@ def test_only_produce_creates_a_topic_and_it_says_so(run: Run, broker: Broker) -
 
 
 def test_produce_obeys_a_broker_that_creates_no_topics(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.client.network.cluster.CREATION_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("walrusmq.cli.produce.target.CREATION_TIMEOUT_S", 0.2)
     with Broker(auto_create_topics_enable=False) as strict:
         assert b"the broker didn't create it" in run("produce", "t", "x", "-b", strict.bootstrap_servers, code=1)
 

@@ -125,6 +125,7 @@ $ consume a
 < y
 ~ bar: reading the timestamps of t-0: 0 (0 of None)
 ~ bar: reading the timestamps of t-1: 0 (0 of None)
+~ bar: reading the timestamps of t-1: 2 (2 of None)
 ~ bar: reading the timestamps of t-2: 0 (0 of None)
 ~ no bar
 ! t would lose 4 records: those before 2026-01-31 11:00:00 +0000.

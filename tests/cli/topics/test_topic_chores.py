@@ -14,10 +14,11 @@ import walrusmq
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
 from walrusmq.cli.groups import topic_readers
-from walrusmq.cli.topics import command, listing, old_records
+from walrusmq.cli.topics import command, listing
 from walrusmq.cli.topics.old_records import find_end_of_old
 from walrusmq.client import BrokerError, TopicPartition
 from walrusmq.client.network.connection import Connection
+from walrusmq.client.offsets import counting
 from walrusmq.client.offsets.counting import Span
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker, Cluster
@@ -188,7 +189,7 @@ async def test_old_records_end_at_the_very_time_and_within_their_span(walrus, st
 
     async with walrusmq.Admin(walrus.bootstrap_servers) as admin:
         span = Span(TopicPartition("t", 0), start, end)
-        assert await find_end_of_old(admin._cluster, span, looked_up=start, before_ms=1000) == expected
+        assert await find_end_of_old(admin, span, looked_up=start, before_ms=1000) == expected
 
 
 def test_the_registrys_topic_can_be_neither_purged_nor_given_a_policy_that_stops_it(run):
@@ -262,7 +263,7 @@ def test_a_purge_says_once_that_it_cant_name_the_readers(run, monkeypatch, error
 
 
 def test_a_purge_by_age_asks_again_for_records_that_the_leader_is_still_getting(run, walrus, monkeypatch):
-    fetch_once = old_records.fetch_once
+    fetch_once = counting.fetch_once
     empty = [SimpleNamespace(fetched=0, error=None)]
 
     async def fetch_late(*arguments):
@@ -270,7 +271,7 @@ def test_a_purge_by_age_asks_again_for_records_that_the_leader_is_still_getting(
 
     run("topics create t")
     send_aged(walrus, "oun")
-    monkeypatch.setattr(old_records, "fetch_once", fetch_late)
+    monkeypatch.setattr(counting, "fetch_once", fetch_late)
     assert run("topics purge t -y --older-than 1h") == "purged 1 record from t\n"
 
 

@@ -191,28 +191,24 @@ async def _find_announced_urls(bootstrap: Servers) -> tuple[str | None, list[str
     import asyncio
     from urllib.parse import urlsplit
 
-    from walrusmq.client import BrokerError, ConnectError, Timeout
+    from walrusmq.client import Admin, BrokerError, ConnectError, Timeout
     from walrusmq.client.configs import BROKER, configs_in, describe_request
     from walrusmq.client.metadata import Node
-    from walrusmq.client.network.cluster import Cluster
     from walrusmq.runtime.network.address import address_text
 
     async def url_of(node: Node) -> str | None:
         request = describe_request(BROKER, str(node.node_id), [URL_CONFIG])
         try:
-            config = configs_in(await cluster.ask_node(node.node_id, request), "finding the registry").get(URL_CONFIG)
+            config = configs_in(await admin.ask(request, node=node.node_id), "finding the registry").get(URL_CONFIG)
         except BrokerError, ConnectError, Timeout:  # the node is down, or we may not read its configs
             return None
         url = urlsplit(config.value if config and config.value else "")
         return f"{url.scheme}://{address_text(node.host, url.port)}" if url.port else None
 
-    cluster = Cluster(bootstrap, request_timeout_ms=FINDING_TIMEOUT_MS, client_id="walrusmq", ssl_context=None)
-    await cluster.start()
-    try:
-        urls = await asyncio.gather(*map(url_of, list(cluster.metadata.nodes.values())))
-        return cluster.metadata.cluster_id, [url for url in urls if url]
-    finally:
-        await cluster.close()
+    async with Admin(bootstrap, request_timeout_ms=FINDING_TIMEOUT_MS) as admin:
+        cluster = await admin.describe_cluster()
+        urls = await asyncio.gather(*map(url_of, cluster.nodes))
+    return cluster.cluster_id, [url for url in urls if url]
 
 
 async def needed_registry(bootstrap: Servers) -> SchemaRegistry:

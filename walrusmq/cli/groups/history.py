@@ -38,8 +38,7 @@ async def find_ages(
 
     Only each group's ``most`` partitions with the largest lag are read. The others are left out.
     """
-    from walrusmq.client.admin.offset_queries import time_spans
-    from walrusmq.client.offsets.counting import Span
+    from walrusmq.client.admin.offset_queries import Span, time_spans
 
     unread = []
     for name, (offsets, lags) in groups.items():

@@ -162,8 +162,7 @@ def _lag_in_offsets(offsets: Mapping[TopicPartition, int], subscribed: set[str] 
 
 async def _subtract_markers(admin: Admin, lags: Collection[GroupLag]) -> None:
     """Turn lags in offsets into lags in records. All groups share the reads that this takes."""
-    from walrusmq.client.admin.offset_queries import count_spans
-    from walrusmq.client.offsets.counting import Span
+    from walrusmq.client.admin.offset_queries import Span, count_spans
 
     unread = []
     for lag in lags:

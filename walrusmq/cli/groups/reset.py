@@ -34,8 +34,8 @@ from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
+    from walrusmq.client.admin.offset_queries import Moment
     from walrusmq.client.metadata import TopicPartition
-    from walrusmq.client.offsets.lookups import Moment
 
 PLACES = dict.fromkeys(FIRST_WORDS, "earliest") | dict.fromkeys(END_WORDS, "latest")
 WAIT_S = 20
@@ -272,10 +272,10 @@ async def _shift_offsets(
 
 async def _step_back(admin: Admin, starts: Mapping[TopicPartition, int], count: int) -> dict[TopicPartition, int]:
     """The gap after a restore doesn't count."""
-    from walrusmq.client.offsets.lookups import find_gaps
+    from walrusmq.client.admin.offset_queries import find_gaps
     from walrusmq.protocol.gaps import start_of_last
 
-    gaps = await find_gaps(admin._cluster, (where.topic for where in starts))
+    gaps = await find_gaps(admin, (where.topic for where in starts))
     return {where: start_of_last(count, start, gaps.get(where, ())) for where, start in starts.items()}
 
 

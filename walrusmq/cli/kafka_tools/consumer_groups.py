@@ -18,8 +18,8 @@ from walrusmq.cli.kafka_tools.offset_resets import SCENARIOS, format_row, parse_
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.committed import by_topic
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.topic_partition import by_topic
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription

@@ -9,11 +9,11 @@ from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_topics
 from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number, tool, warn
 from walrusmq.cli.kafka_tools.java import ToolError, compile_topic_filter, explain, print_line
 from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.admin.offset_queries import CONSUMER
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.committed import by_topic
-from walrusmq.client.offsets.lookups import CONSUMER
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.protocol.topic_partition import by_topic
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin

@@ -12,11 +12,11 @@ from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_numbe
 from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, print_line
 from walrusmq.cli.parsing.commands import listed
 from walrusmq.cli.parsing.doubts import Doubts
+from walrusmq.client.admin.offset_queries import Moment
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.committed import by_topic
-from walrusmq.client.offsets.lookups import Moment
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.topic_partition import by_topic
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, read_text
 from walrusmq.runtime.timing import clocks

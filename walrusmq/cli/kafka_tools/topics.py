@@ -362,8 +362,8 @@ async def _describe_configs(admin: Admin, names: Iterable[str], *, are_needed: b
 
 async def _describe_partitions(admin: Admin, topics: dict[str, Any], page_size: int | None) -> dict[str, list[Any]]:
     """The partitions of each topic, in their order. Brokers before Kafka 3.8 only have the topics' metadata."""
-    from walrusmq.client.offsets.topic_pages import pages
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
+    from walrusmq.protocol.topic_pages import pages
 
     what = "describing topics"
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in topics])

@@ -10,12 +10,12 @@ import click
 
 from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.parsing.commands import Failed, in_brokers_words, show_result
-from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.findings.cluster import UP
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     TopicRequest,
 )
+from walrusmq.protocol.topic_pages import pages
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing.backoff import Backoff
 

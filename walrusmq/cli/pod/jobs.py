@@ -132,9 +132,8 @@ async def _wait_for_nodes(bootstrap: Servers, count: int) -> None:
 @bootstrap_option
 async def round_trip(bootstrap: Servers) -> None:
     """Send a record to a temporary topic, and read it back."""
+    from walrusmq.client import Consumer, Producer
     from walrusmq.client.admin.admin import Admin
-    from walrusmq.client.consumer.consumer import Consumer
-    from walrusmq.client.producer.producer import Producer
 
     topic = f"helm-test-{secrets.token_hex(4)}"
     value = secrets.token_bytes(16)

@@ -10,6 +10,7 @@ from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.topic_fit import RetentionWatch, configs_of
 from walrusmq.cli.records.key_places import KeyPlaces
 from walrusmq.cli.topics.setting_effects import Configs, NewTopic, rehearse_creation
+from walrusmq.client.metadata import CREATION_TIMEOUT_S
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
 
@@ -185,7 +186,6 @@ class Target:
     async def _create(self) -> int:
         """Create the topic with a Metadata request, as producers do, so that auto.create.topics.enable applies."""
         from walrusmq.client import BrokerError
-        from walrusmq.client.network.cluster import CREATION_TIMEOUT_S
         from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
         topics = [MetadataRequestTopic(name=self.topic)]

@@ -18,11 +18,9 @@ from walrusmq.cli.redrive.retry_topics import RetryCopies
 from walrusmq.cli.redrive.run import Redrive, Rules
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import Admin, Consumer, Producer
-from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.text.plurals import counted
 
-COMMIT_TIMEOUT_MS = 15_000
 EXAMPLES = """
     walrusmq redrive dlq.orders --dry-run   # count the records, by the topic that would get them
     walrusmq redrive dlq.orders --max 1     # try one
@@ -117,12 +115,9 @@ async def redrive(
             await stack.enter_async_context(Consumer(bootstrap, unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS))
             for _ in range(2)
         ]
-        cluster = Cluster(bootstrap, client_id="walrusmq", request_timeout_ms=COMMIT_TIMEOUT_MS, ssl_context=None)
-        stack.push_async_callback(cluster.close)
-        await cluster.start()
         sending = None
         if not dry_run:
-            sending = await stack.enter_async_context(Producer(bootstrap, compression_type=CODEC)), cluster
+            sending = await stack.enter_async_context(Producer(bootstrap, compression_type=CODEC)), admin
 
         origins = Origins(admin, records, to=to, may_overwrite=overwrite)
         others = OtherGroups(TopicReaders(admin))
@@ -130,7 +125,7 @@ async def redrive(
         rules = Rules(most=most, skips=skip, discards=discard, returns=to is None and not discard)
         run = Redrive(dead_letters, origins, others, rules, copies=copies, sending=sending)
 
-        partitions = await _open_partitions(admin, cluster, topic, partition, Choice(group, frozenset(offsets)))
+        partitions = await _open_partitions(admin, topic, partition, Choice(group, frozenset(offsets)))
         if copies is not None:
             for progress in partitions:
                 await copies.survey(records, progress.where, progress.start, progress.end)
@@ -154,10 +149,8 @@ async def redrive(
     return FAILED if run.stopped_at else 0
 
 
-async def _open_partitions(
-    admin: Admin, cluster: Cluster, topic: str, index: int | None, choice: Choice
-) -> list[Progress]:
-    cursors = await fetch_cursors(cluster)  # first, since another run may move them past our ends
+async def _open_partitions(admin: Admin, topic: str, index: int | None, choice: Choice) -> list[Progress]:
+    cursors = await fetch_cursors(admin)  # first, since another run may move them past our ends
     ends = await admin.find_offsets(topic, isolation_level="read_committed")
     firsts = await admin.find_offsets(topic, "earliest")
     lasts = await admin.find_offsets(topic)

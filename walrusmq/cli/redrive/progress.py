@@ -5,13 +5,10 @@ from typing import NamedTuple
 
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.redrive.dead_letters import failed_group
-from walrusmq.client import Record, TopicPartition
-from walrusmq.client.errors import check
-from walrusmq.client.metadata import NO_TOPIC_ID
-from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.offsets.committed import fetch_some_committed, send_commit
+from walrusmq.client import Admin, Record, TopicPartition
+from walrusmq.client.admin import offset_queries
 from walrusmq.protocol.dead_letters import MAX_CURSOR_CHARACTERS, RedriveCursor
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR, OffsetCommitRequest
+from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 
 LARGEST_OFFSET = 2**63 - 1
 
@@ -96,20 +93,15 @@ class Progress:
                 f"First send or --discard those from offset {self.start} on, without --group and --offset"
             )
 
-    async def commit(self, cluster: Cluster) -> None:
+    async def commit(self, admin: Admin) -> None:
         """Store the cursor. Raises a ClientError."""
-        request = OffsetCommitRequest(group_id=REDRIVE_CURSOR)
-        commits = [(self.where, NO_TOPIC_ID, self.cursor.offset)]
-        (code,) = await send_commit(cluster, request, commits, None, self.cursor.metadata())
-        check(code, f"committing for group {REDRIVE_CURSOR} in {self.where}")
+        await offset_queries.commit(admin, REDRIVE_CURSOR, self.where, self.cursor.offset, self.cursor.metadata())
         self.has_changed = False
 
 
-async def fetch_cursors(cluster: Cluster) -> dict[TopicPartition, RedriveCursor]:
+async def fetch_cursors(admin: Admin) -> dict[TopicPartition, RedriveCursor]:
     """The stored cursors of all topics. Raises a ClientError."""
-    commits, errors = await fetch_some_committed(cluster, REDRIVE_CURSOR, None, require_stable=False)
-    if errors:
-        raise errors[min(errors)]
+    commits = await offset_queries.fetch_commits(admin, REDRIVE_CURSOR)
     return {where: RedriveCursor.of(*commit) for where, commit in commits.items()}
 
 

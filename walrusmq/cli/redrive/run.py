@@ -13,13 +13,12 @@ from walrusmq.cli.redrive.original_records import WAIT_MS
 from walrusmq.cli.redrive.other_groups import OtherGroups
 from walrusmq.cli.redrive.progress import Progress
 from walrusmq.cli.redrive.retry_topics import RetryCopies
-from walrusmq.client import BrokerError, Consumer, Producer, Record, TopicPartition, Unreadable
-from walrusmq.client.network.cluster import Cluster
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition, Unreadable
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
-    from walrusmq.client.producer.batch import Delivery
+    from walrusmq.client import Delivery
 
 DEAD_LETTERS_PER_COMMIT = 100
 """After an interruption, at most this many dead letters are sent a second time."""
@@ -53,9 +52,9 @@ class Redrive:
         rules: Rules,
         *,
         copies: RetryCopies | None,
-        sending: tuple[Producer, Cluster] | None,
+        sending: tuple[Producer, Admin] | None,
     ) -> None:
-        """``sending`` is None in a dry run. Its cluster commits the cursor. Without ``copies``, all are sent."""
+        """``sending`` is None in a dry run. Its admin commits the cursor. Without ``copies``, all are sent."""
         self._consumer = dead_letters
         self._origins = origins
         self._others = others

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Mapping, Sequence
 from walrusmq.cli.output.tables import size_text
 from walrusmq.cli.topics.replicas import Replication, find_replication
 from walrusmq.client.admin.admin import Admin, TopicDescription
+from walrusmq.client.admin.offset_queries import find_bounds
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.lookups import find_offsets, timestamp_of
 from walrusmq.protocol.gaps import count_between
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
@@ -50,13 +50,12 @@ async def _count_records(
     """Count by offsets. Finding transaction markers and compacted records would mean reading each log."""
     led = [topic for topic in topics if all(part.leader >= 0 for part in topic.partitions)]
     partitions = [TopicPartition(topic.name, part.partition) for topic in led for part in topic.partitions]
-    firsts = await find_offsets(admin._cluster, dict.fromkeys(partitions, timestamp_of("earliest")), isolation=0)
-    ends = await find_offsets(admin._cluster, dict.fromkeys(partitions, timestamp_of("latest")), isolation=0)
+    bounds = await find_bounds(admin, partitions)
 
     records: Counter[str] = Counter()
     for where in partitions:
         gaps = replication[where.topic].gaps.get(where.partition, [])
-        records[where.topic] += count_between(firsts[where], ends[where], gaps)
+        records[where.topic] += count_between(bounds[where].start, bounds[where].stop, gaps)
     return records
 
 

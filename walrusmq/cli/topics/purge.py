@@ -7,10 +7,9 @@ from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.cli.topics.old_records import find_end_of_old
 from walrusmq.cli.topics.setting_effects import POLICY, PROTECTION, is_protected, readable_configs
 from walrusmq.client.admin.admin import Admin, TopicDescription
+from walrusmq.client.admin.offset_queries import Span, timestamp_of
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.counting import Span
-from walrusmq.client.offsets.lookups import timestamp_of
 from walrusmq.findings.wording import command
 
 
@@ -38,7 +37,7 @@ async def plan_purge(admin: Admin, topic: TopicDescription, before: datetime | N
         newer = await admin.find_offsets(name, before, partitions=led)
         for where, end in ends.items():
             span = Span(where, firsts[where], end)
-            ends[where] = await find_end_of_old(admin._cluster, span, min(end, newer[where]), timestamp_of(before))
+            ends[where] = await find_end_of_old(admin, span, min(end, newer[where]), timestamp_of(before))
 
     spans = {where: (firsts[where], end) for where, end in ends.items() if end > firsts[where]}
     counts = await admin.count_records(spans, isolation_level="read_uncommitted")

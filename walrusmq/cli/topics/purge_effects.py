@@ -7,8 +7,8 @@ from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import listed, tell
 from walrusmq.cli.topics.purge import Purge
 from walrusmq.client import Admin, BrokerError, ClientError, TopicPartition
-from walrusmq.client.offsets.committed import by_topic
 from walrusmq.findings.wording import command
+from walrusmq.protocol.topic_partition import by_topic
 
 type Moves = dict[str, dict[TopicPartition, int]]
 """The new offsets of each group."""

@@ -99,8 +99,8 @@ async def find_replication(
     WalrusMQ's own fields.
     """
     from walrusmq.client.errors import ConnectError
-    from walrusmq.client.offsets.topic_pages import pages
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
+    from walrusmq.protocol.topic_pages import pages
 
     found = {
         topic.name: Replication(min((len(partition.replicas) for partition in topic.partitions), default=0))

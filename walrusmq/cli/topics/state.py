@@ -13,7 +13,6 @@ from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.parsing.commands import Failed, command
 from walrusmq.client.errors import check
 from walrusmq.client.network.servers import Servers
-from walrusmq.client.offsets.topic_pages import SEALED_PER_PAGE, pages
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
     Cursor,
@@ -21,6 +20,7 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponsePartition,
     TopicRequest,
 )
+from walrusmq.protocol.topic_pages import SEALED_PER_PAGE, pages
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:

@@ -7,7 +7,6 @@ from walrusmq.client.admin.descriptions import SharePosition
 from walrusmq.client.errors import check, check_offset, the_one
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.offsets.committed import by_topic
 from walrusmq.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -21,6 +20,7 @@ from walrusmq.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequestGroup,
 )
+from walrusmq.protocol.topic_partition import by_topic
 
 
 async def find_positions(cluster: Cluster, group: str) -> dict[TopicPartition, SharePosition]:

@@ -19,7 +19,7 @@ from walrusmq.client.errors import (
     none_reached,
     the_one,
 )
-from walrusmq.client.metadata import NOBODY, Metadata, Node, Topic, can_name_a_topic
+from walrusmq.client.metadata import CREATION_TIMEOUT_S, NOBODY, Metadata, Node, Topic, can_name_a_topic
 from walrusmq.client.network.addresses import parse_addresses
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
@@ -47,8 +47,6 @@ GRACE_S = 1.0
 EXPECTS_LOGIN = "the broker seems to expect a login (SASL): pass sasl_plain_username and sasl_plain_password"
 MAX_TRIED_NODES = 3
 """How many nodes are tried at startup. If none is reachable, the advertised addresses are wrong."""
-CREATION_TIMEOUT_S = 5.0
-"""How long to retry an unknown topic, which a broker may be creating."""
 MAX_COORDINATORS = 10_000
 """How many groups' and transactional ids' coordinators are remembered. An `Admin` may meet ever new ones."""
 GROUP = 0

@@ -33,6 +33,7 @@ from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
 )
+from walrusmq.protocol.topic_partition import by_topic
 
 FIRST_VERSION_WITH_IDS = 10
 """The first version of OffsetCommit that identifies topics by id."""
@@ -43,18 +44,6 @@ class Commit(NamedTuple):
 
     offset: int
     metadata: str
-
-
-def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
-    """Group partitions by topic, as requests list them.
-
-    >>> by_topic([TopicPartition("a", 0), TopicPartition("a", 1)])
-    {'a': [0, 1]}
-    """
-    topics: dict[str, list[int]] = {}
-    for topic, partition in partitions:
-        topics.setdefault(topic, []).append(partition)
-    return topics
 
 
 async def fetch_committed(

@@ -10,7 +10,6 @@ from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.gaps import Gaps
 from walrusmq.protocol.messages.describe_topic_partitions import (
@@ -20,6 +19,7 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
     TopicRequest,
 )
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.protocol.topic_pages import pages
 
 LATEST = -1
 EARLIEST = -2

@@ -10,9 +10,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, check
-from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.metadata import CREATION_TIMEOUT_S, TopicPartition
 from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, Cluster
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.connection import Connection
 from walrusmq.client.network.errands import Errands
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen

@@ -14,7 +14,6 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import GROUP, TRANSACTION, Cluster, bounded
 from walrusmq.client.network.connection import Connection
-from walrusmq.client.offsets.committed import by_topic
 from walrusmq.client.producer.batch import ANONYMOUS, ProducerIdentity
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -28,6 +27,7 @@ from walrusmq.protocol.messages.txn_offset_commit import (
 )
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.schema import schema_of
+from walrusmq.protocol.topic_partition import by_topic
 
 PRODUCE = 0
 INIT_PRODUCER_ID = 22

@@ -15,7 +15,7 @@ from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.serve.ready_file import JsonFile
 from walrusmq.cli.topics.replicas import find_replication
 from walrusmq.client import Admin, ClientError
-from walrusmq.client.offsets.lookups import Segment
+from walrusmq.client.admin import Segment
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.runtime.system import system
 from walrusmq.runtime.timing import clocks

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from walrusmq.client.consumer.group.assignors import ASSIGNORS, COOPERATIVE, Counts, Subscription
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets.committed import by_topic, decode_assignment
+from walrusmq.client.offsets.committed import decode_assignment
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import MalformedMessage
@@ -29,6 +29,7 @@ from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
 from walrusmq.protocol.primitives import Array, Int32
 from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.topic_partition import by_topic
 
 PROTOCOL_TYPE = "consumer"
 STICKY = "sticky"

@@ -17,9 +17,10 @@ from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reco
 from walrusmq.client.consumer.positions import GROUP
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
+from walrusmq.client.metadata import CREATION_TIMEOUT_S
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, NOT_THE_COORDINATOR, Cluster
+from walrusmq.client.network.cluster import NOT_THE_COORDINATOR, Cluster
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.frozen_clock import ADVICE, cannot_wait, is_frozen
 from walrusmq.client.offsets.committed import fetch_some_committed, find_added_partitions

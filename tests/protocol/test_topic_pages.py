@@ -7,8 +7,8 @@ from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers import describe_topic_partitions as handler
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
-from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
+from walrusmq.protocol.topic_pages import pages
 from walrusmq.segments.segment import SealedSegment
 
 
