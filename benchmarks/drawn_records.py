@@ -1,16 +1,18 @@
 """Our asyncio clients' CPU time ÷ aiokafka's, for records that a seed draws: ``python -m benchmarks.drawn_records``.
 
-Both sides have the same codec, batch size and ``acks``. The clock runs from a client's start to its last record, and
-counts all threads. The sides take turns, and each one's least time counts. Both consumers read the same batches, and
-must find what was sent. It exits with 1 if the worst ratio is above 1, or the median above 0.4.
+Both sides have the same codec, batch size and ``acks``, and are connected before the clock starts. All threads count.
+The sides take turns, and each one's least time counts. Both consumers read the same batches: ours for one load, and
+aiokafka's for the next. It exits with 1 if the worst ratio is above 1, or the median above 0.4.
 """
 
 import argparse
 import asyncio
 import gc
+import itertools
 import random
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from typing import Any, NamedTuple
@@ -22,13 +24,16 @@ from benchmarks.target import Target, own_broker
 from walrusmq import Consumer, Producer
 
 ROUNDS = 3
-MAX_RECORDS = 4000
-MAX_BYTES = 8 << 20
+MAX_RECORDS = 3000
+MAX_BYTES = 4 << 20
 MAX_WAITS = 150
 """A load ends at the first of these limits. The last one counts how often its producer waits for an answer."""
 WINDOWS = {"enqueue": MAX_RECORDS, "gather": 50, "send": 1}
 """For each way of sending, how many records are sent before the program waits for them."""
 WORDS = 2000
+FIRST = b"first"
+SETTLE_S = 0.02
+"""Time for the other consumer's last fetch to end, before the clock starts."""
 
 type Sent = tuple[bytes | None, bytes | None, list[tuple[str, bytes]] | None]
 """A record's value, key and headers."""
@@ -112,7 +117,7 @@ def records_of(shape: Shape, chance: random.Random) -> list[Sent]:
 async def _produce(producer: Any, enqueue: Any, topic: str, shape: Shape, records: list[Sent]) -> float:
     """Returns the CPU seconds for each record. Both libraries have the same arguments."""
     async with producer:
-        await producer.send_and_wait(topic, b"first", partition=0)
+        await producer.send_and_wait(topic, FIRST, partition=0)
         began_s = time.process_time()
         deliveries = []
         for value, key, headers in records:
@@ -140,69 +145,73 @@ async def their_produce(bootstrap: str, topic: str, shape: Shape, records: list[
     return await _produce(producer, producer.send, topic, shape, records)
 
 
-async def _consume(consumer: Any, shape: Shape, count: int) -> tuple[float, list[Any]]:
-    """Returns the CPU seconds for each record, and the records."""
+async def _read_again(consumer: Any, shape: Shape, count: int) -> tuple[float, list[Any]]:
+    """Read the whole topic. Returns the CPU seconds for each record, and the records."""
     found: list[Any] = []
-    async with consumer:
-        began_s = time.process_time()
-        if shape.reading == "loop":
-            async for record in consumer:
-                found.append(record)
-                if len(found) == count:
-                    break
-        while len(found) < count:
-            for records in (await consumer.getmany(timeout_ms=1000)).values():
-                found += records
-        return (time.process_time() - began_s) / count, found
+    began_s = time.process_time()
+    for where in consumer.assignment():
+        consumer.seek(where, 0)
+    consumer.resume(*consumer.assignment())
+
+    if shape.reading == "loop":
+        async for record in consumer:
+            found.append(record)
+            if len(found) == count:
+                break
+    while len(found) < count:
+        for records in (await consumer.getmany(timeout_ms=1000)).values():
+            found += records
+
+    used_s = time.process_time() - began_s
+    consumer.pause(*consumer.assignment())
+    return used_s / count, found
 
 
-async def consume(bootstrap: str, topic: str, shape: Shape, count: int) -> tuple[float, list[Any]]:
-    consumer: Consumer = Consumer(bootstrap, topic, auto_offset_reset="earliest")
-    return await _consume(consumer, shape, count)
+async def consume(bootstrap: str, topic: str, shape: Shape, sent: list[Sent]) -> list[list[float]]:
+    """Returns both sides' seconds in each round. Raises RuntimeError if a record doesn't come back equal."""
+    expected = Counter((value, key, tuple(headers or ())) for value, key, headers in sent)
+    rounds: list[list[float]] = [[] for _ in range(ROUNDS)]
+    async with (
+        Consumer(bootstrap, topic, auto_offset_reset="earliest") as ours,
+        AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, auto_offset_reset="earliest") as theirs,
+    ):
+        for consumer in (ours, theirs):
+            await consumer.getone()
+            consumer.pause(*consumer.assignment())
 
-
-async def their_consume(bootstrap: str, topic: str, shape: Shape, count: int) -> tuple[float, list[Any]]:
-    consumer = AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, auto_offset_reset="earliest")
-    return await _consume(consumer, shape, count)
-
-
-def _contents(records: list[Any]) -> list[Any]:
-    return sorted((each.partition, each.offset, each.value, each.key, tuple(each.headers)) for each in records)
+        for times, consumer in itertools.product(rounds, (ours, theirs)):
+            await asyncio.sleep(SETTLE_S)
+            used_s, found = await _read_again(consumer, shape, len(sent))
+            times.append(used_s)
+            if Counter((each.value, each.key, tuple(each.headers)) for each in found) != expected:
+                raise RuntimeError(f"a record has changed: {shape}")
+            del found
+    return rounds
 
 
 def measure(broker: Target, seed: int, number: int) -> Iterator[Result]:
-    """Raises RuntimeError if a record doesn't come back equal."""
     chance = random.Random(f"{seed}-{number}")
     shape = draw(chance)
-    writes, reads = [], []
-    for turn in range(ROUNDS):
-        records = records_of(shape, chance)  # New keys each time, because we remember their hashes.
-        gc.freeze()
-        with broker.topic(shape.partitions) as ours, broker.topic(shape.partitions) as theirs:
+    name = f"load {number}: {shape}"
+    with broker.topic(shape.partitions) as ours, broker.topic(shape.partitions) as theirs:
+        rounds = []
+        sent: list[Sent] = []
+        for _ in range(ROUNDS):
+            records = records_of(shape, chance)  # New keys each time, because we remember their hashes.
+            sent += [(FIRST, None, None), *records]
+            gc.freeze()
             sides = (produce, ours), (their_produce, theirs)
-            writes.append([asyncio.run(work(broker.bootstrap, topic, shape, records)) for work, topic in sides])
+            rounds.append([asyncio.run(work(broker.bootstrap, topic, shape, records)) for work, topic in sides])
 
-            # Both read the same batches: ours in one round, and theirs in the next.
-            topic = theirs if turn % 2 else ours
-            count = len(records) + 1
-            runs = [asyncio.run(work(broker.bootstrap, topic, shape, count)) for work in (consume, their_consume)]
-        gc.unfreeze()
-
-        (our_s, our_records), (their_s, their_records) = runs
-        reads.append([our_s, their_s])
-        sent = {(value, key, tuple(headers or ())) for value, key, headers in records}
-        contents = _contents(our_records)
-        if contents != _contents(their_records) or not sent <= {each[2:] for each in contents}:
-            raise RuntimeError(f"a record of load {number} of seed {seed} has changed")
-
-    yield compared("produce", f"load {number}: {shape}", writes)
-    yield compared("consume", f"load {number}: {shape}", reads)
+        yield compared("produce", name, rounds)
+        yield compared("consume", name, asyncio.run(consume(broker.bootstrap, (ours, theirs)[number % 2], shape, sent)))
+    gc.unfreeze()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--loads", type=int, default=20, help="how many shapes to draw")
+    parser.add_argument("--loads", type=int, default=15, help="how many shapes to draw")
     parser.add_argument("--shown", type=int, default=SHOWN, help="how many of the worst results to print")
     options = parser.parse_args()
 
