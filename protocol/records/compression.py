@@ -102,19 +102,17 @@ def decompress(codec: int, data: Packed, max_bytes: int = MAX_UNPACKED_BYTES) ->
     `max_bytes`, CorruptMessage for truncated or invalid data, CodecMissing, and UnsupportedCompressionType for an
     unknown codec number.
     """
-    try:
-        known = Codec(codec)
-    except ValueError:
-        raise UnsupportedCompressionType(f"unknown compression codec {codec}") from None
-    if known is Codec.NONE:
+    if not codec:
         return bytes(data)
-    if known is Codec.GZIP:
-        return _decompress_gzip(data, max_bytes)
-    if known is Codec.LZ4:
+    if codec == Codec.LZ4:
         return _decompress_lz4(data, max_bytes)
-    if known is Codec.SNAPPY:
+    if codec == Codec.GZIP:
+        return _decompress_gzip(data, max_bytes)
+    if codec == Codec.SNAPPY:
         return _decompress_snappy(memoryview(data), max_bytes)
-    return _decompress_zstd(data, max_bytes)
+    if codec == Codec.ZSTD:
+        return _decompress_zstd(data, max_bytes)
+    raise UnsupportedCompressionType(f"unknown compression codec {codec}")
 
 
 def _cramjam() -> ModuleType:

@@ -278,3 +278,20 @@ def test_a_batch_is_that_of_the_plain_codec_unless_compression_saves_nothing(off
 def test_a_records_size_counts_its_key_value_and_headers() -> None:
     sizes = [encoding.size_of((START, *fields)) for fields in ((None, None, b"\0"), (b"k", b"va", b"four"))]
     assert sizes == [encoding.RECORD_OVERHEAD_BYTES, encoding.RECORD_OVERHEAD_BYTES + 6]
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_headers_survive_whatever_names_are_remembered(seed: int, monkeypatch) -> None:
+    monkeypatch.setattr(encoding, "MAX_REMEMBERED_NAMES", 4)
+    monkeypatch.setattr(encoding, "_NAMES", type(encoding._NAMES)())
+    rng = random.Random(seed)
+    names = [letter * size for letter in "aß" for size in (0, 1, 32, 63, 64, 257)]
+    values = [None, *map(rng.randbytes, (0, 1, 63, 64, 8192))]
+
+    for _ in range(100):
+        pairs = tuple((rng.choice(names), rng.choice(values)) for _ in range(rng.randrange(5)))
+        record = START, rng.choice(values), rng.choice(values), pairs
+        batch = encode_batch([record], Codec.NONE, -1, -1, -1)
+        assert decode_batch(batch).records[0][1:] == decode("t", 0, *unpack(batch))[0][3:] == record
+        assert len(encoding._NAMES) <= 4
+        assert all(len(name) <= encoding.MAX_REMEMBERED_NAME_BYTES for name in encoding._NAMES)

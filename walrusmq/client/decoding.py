@@ -39,6 +39,8 @@ MAX_RUN_HEADERS_BYTES = 1024
 
 _NULL = varint(-1)
 _LONG_OR_NEGATIVE = 0x81
+_SPANS = tuple(0 if byte & _LONG_OR_NEGATIVE else 1 + (byte >> 1) for byte in range(256))
+"""For a length of one byte, the size of that byte and its string. It is 0 for any other length."""
 _HIGHEST_BITS = bytes(byte >> 7 for byte in range(256))
 """Translates each byte to 1 if its varint continues, and to 0 if it ends there."""
 _SHORT_LENGTHS = FIRST_BYTES[:ONE_BYTE_NUMBERS]
@@ -87,6 +89,15 @@ def decode_records(
 def decode_first(topic: str, partition: int, header: BatchHeader, body: bytes) -> Iterator[list[Record]]:
     """Like `decode_records`, for only the first record."""
     yield next(decode_records(topic, partition, header._replace(record_count=1), body))
+
+
+def decode_few(topic: str, partition: int, header: BatchHeader, body: bytes) -> list[Record] | None:
+    """All records of a batch that is too small for a run. None if it needs `decode_records`, which names any fault."""
+    try:
+        records, end = _decode_each(body, 0, header.record_count, topic, partition, header)
+    except IndexError, InvalidRecord:
+        return None
+    return records if end == len(body) and not header.has_log_append_time else None
 
 
 def _decode_run(
@@ -334,6 +345,9 @@ def _decode_each(
         if time < 128:
             time = (time >> 1) ^ -(time & 1)
             at += 1
+        elif (second := body[at + 1]) < 128:
+            time = ((time & 127 | second << 7) >> 1) ^ -(time & 1)
+            at += 2
         else:
             time, at = read_varint(body, at)
 
@@ -356,6 +370,10 @@ def _decode_each(
         elif length < 128:
             key_at = at + 1
             at = key_at + (length >> 1)
+            key = body[key_at:at]
+        elif (second := body[at + 1]) < 128 and not length & 1:
+            key_at = at + 2
+            at = key_at + ((length & 127 | second << 7) >> 1)
             key = body[key_at:at]
         else:
             length, at = read_varint(body, at)
@@ -394,26 +412,23 @@ def _decode_headers(body: bytes, at: int) -> tuple[Headers, int]:
     """The headers of a record, and where they end. Nearly all their varints are positive, and have one byte."""
     count, at = read_varint(body, at)
     headers: list[tuple[str, bytes | None]] = []
+    spans = _SPANS
     while count > 0:
         count -= 1
-        if (length := body[at]) & _LONG_OR_NEGATIVE:
+        if span := spans[body[at]]:
+            name_at = at + 1
+            at += span
+        else:
             length, name_at = read_varint(body, at)
             if length < 0:
                 raise InvalidRecord("a header has no name")
-        else:
-            length = length >> 1
-            name_at = at + 1
-        at = name_at + length
+            at = name_at + length
         name = body[name_at:at].decode("utf-8", "surrogateescape")
 
-        if (length := body[at]) & _LONG_OR_NEGATIVE:
-            length, at = read_varint(body, at)
-        else:
-            length = length >> 1
-            at = at + 1
-        if length < 0:
-            headers.append((name, None))
-        else:
-            headers.append((name, body[at : at + length]))
-            at += length
+        if span := spans[body[at]]:
+            headers.append((name, body[at + 1 : (at := at + span)]))
+            continue
+
+        length, at = read_varint(body, at)
+        headers.append((name, None if length < 0 else body[at : (at := at + length)]))
     return tuple(headers), at

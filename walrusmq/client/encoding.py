@@ -33,6 +33,9 @@ TWO_BYTE_NUMBERS = 8192
 """Varints below these take one and two bytes."""
 MIN_FOR_COLUMNS = 12
 """Fewer records are encoded faster one by one."""
+MAX_REMEMBERED_NAMES = 1024
+MAX_REMEMBERED_NAME_BYTES = 256
+"""The limits of the cache of headers' names."""
 
 
 class _Varints(dict[int, bytes]):
@@ -42,6 +45,20 @@ class _Varints(dict[int, bytes]):
         return varint(number)
 
 
+class _Names(dict[str, bytes]):
+    """The names of headers, each encoded with its length. Most programs have only a few."""
+
+    def __missing__(self, name: str) -> bytes:
+        encoded = name.encode("utf-8", "surrogateescape")
+        packed = varint(len(encoded)) + encoded
+        if len(encoded) <= MAX_REMEMBERED_NAME_BYTES:
+            if len(self) >= MAX_REMEMBERED_NAMES:
+                self.clear()
+            self[name] = packed
+        return packed
+
+
+_NAMES = _Names()
 _NULL = varint(-1)
 _VARINTS = _Varints({number: varint(number) for number in range(TWO_BYTE_NUMBERS)})
 SHORT_VARINTS = list(_VARINTS.values())
@@ -54,8 +71,7 @@ def pack_headers(headers: Headers) -> bytes:
     """Encode headers as the last part of a record."""
     parts = [_VARINTS[len(headers)]]
     for name, value in headers:
-        encoded = name.encode("utf-8", "surrogateescape")
-        parts += (_VARINTS[len(encoded)], encoded, _NULL if value is None else _VARINTS[len(value)], value or b"")
+        parts += (_NAMES[name], _NULL) if value is None else (_NAMES[name], _VARINTS[len(value)], value)
     return b"".join(parts)
 
 

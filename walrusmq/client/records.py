@@ -97,7 +97,7 @@ def encode_headers(headers: HeadersLike | None) -> Headers:
     for name, value in pairs:
         if not isinstance(name, str):
             raise TypeError(f"a header name must be a string, not {type(name).__name__}")
-        encoded.append((name, as_bytes(value)))
+        encoded.append((name, value if type(value) is bytes else as_bytes(value)))
     return tuple(encoded)
 
 

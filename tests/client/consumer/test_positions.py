@@ -1,12 +1,16 @@
 """How much of its fetched batches a position unpacks."""
 
-import pytest
+import random
 
-from walrusmq.client import TopicPartition
+import pytest
+from support.seeds import seeds
+
+from walrusmq.client import TopicPartition, Unreadable
 from walrusmq.client.consumer import positions
 from walrusmq.client.consumer.positions import Position
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.protocol.records.header import LOG_APPEND_TIME
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import pack, unpack
 
@@ -88,3 +92,58 @@ def test_one_read_unpacks_a_limited_number_of_bytes_and_the_rest_can_be_dropped(
     for max_bytes, fetched in (4 * size, 21), (4 * size - 1, 12):
         position.drop_beyond(max_bytes)
         assert position.fetched == fetched
+
+
+def some_tiny_batches(rng):
+    """Batches of a few records, among which are larger, damaged and empty ones, markers and gaps."""
+    batches = []
+    first = 0
+    for _ in range(rng.randint(1, 40)):
+        count = rng.choice((1, 1, 1, 2, 15, 16))
+        records = [Record(first + at, 500 * at, None, rng.randbytes(5), (("name", b"x"),)) for at in range(count)]
+        header, body = unpack(encode_batch(records))
+        header = header._replace(last_offset_delta=count - 1 + rng.choice((0, 0, 3)))
+        match rng.randrange(60):
+            case 0:
+                body += b"\0"
+            case 1:
+                body = body[:-1]
+            case 2:
+                header = header._replace(attributes=LOG_APPEND_TIME)
+            case 3:
+                header, body = header._replace(record_count=0), b""
+            case 4:
+                header, body = unpack(encode_marker(Marker(7, 0, 0, True), 5))
+                header = header._replace(base_offset=first)
+
+        batches.append(pack(header, body, rng.choice((Codec.NONE, Codec.LZ4))))
+        batches[-1][-1] ^= rng.random() < 0.01
+        first = header.last_offset + 1
+    return batches
+
+
+def read_all(position, rng):
+    """The records, the error, and the state at the end."""
+    seen = []
+    try:
+        while True:
+            position.unpack()
+            if not (records := position.hand_out(rng.choice((1, 3, 50)))):
+                break
+            assert position.finished == records[0].offset
+            assert position.next_offset > records[-1].offset
+            seen += records
+    except Unreadable as error:
+        seen.append(str(error))
+    return seen, position.next_offset, position.buffered_bytes, position.unpacked_bytes
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_tiny_batches_read_the_same_together_as_one_by_one(seed, monkeypatch):
+    rng = random.Random(seed)
+    for _ in range(100):
+        batches, offset = some_tiny_batches(rng), rng.choice((0, 0, 1))
+        together = read_all(holding(batches, offset), rng)
+        with monkeypatch.context() as patch:
+            patch.setattr(positions, "MAX_TINY_BYTES", 0)
+            assert read_all(holding(batches, offset), rng) == together

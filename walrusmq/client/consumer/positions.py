@@ -11,14 +11,14 @@ from struct import Struct
 
 from walrusmq.client.consumer.isolation import Aborts
 from walrusmq.client.consumer.uncommitted import Uncommitted
-from walrusmq.client.decoding import MAX_RUN, decode_first, decode_records
+from walrusmq.client.decoding import MAX_RUN, MIN_RUN, decode_few, decode_first, decode_records
 from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import ClientError, Unreadable
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.fetch import AbortedTransaction
-from walrusmq.protocol.records.header import CODEC_AT, CONTROL, TRANSACTIONAL, BatchHeader, parse_header
+from walrusmq.protocol.records.header import CODEC_AT, CONTROL, HEADER_BYTES, TRANSACTIONAL, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.record_bytes import unpack, walk
 
@@ -27,6 +27,8 @@ PARTITION_BYTES = 1 << 20
 MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
 """Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""
+MAX_TINY_BYTES = 16 << 10
+"""Batches of a few records each are unpacked in one step, until they add up to this size."""
 SAMPLE_BYTES = 64 << 10
 """Batches that a `Sieve` rules out yield one record in this many bytes, which tells the reader how far it is."""
 
@@ -40,6 +42,8 @@ _PLACE = Struct(">qi")
 """Base offset and length, which every batch begins with."""
 _LAST_DELTA = Struct(">i")
 LAST_DELTA_AT = 23
+_COUNT = Struct(">57xi")
+"""The last field of a batch's header."""
 
 type Sieve = Callable[[TopicPartition, BatchHeader, bytes], bool]
 """Says whether an unpacked batch may hold a record that a search wants."""
@@ -445,7 +449,8 @@ class Position:
         An unreadable batch raises until the next seek. After a broker's error, the partition is fetched again.
         """
         while self.at >= len(self.unpacked) and self.has_records:
-            self._unpack_more()
+            if not self._unpack_tiny(MIN_RUN, MAX_TINY_BYTES):
+                self._unpack_more()
         if (error := self.error) is not None and not self.has_records:
             if isinstance(error, Unreadable):
                 self.unreadable = error.offset
@@ -515,7 +520,48 @@ class Position:
         for skip in self._skips:
             if skip.start < self._after:
                 records = [record for record in records if record.offset not in skip]
+        self._add(records)
 
+    def _unpack_tiny(self, count: int, size_bytes: int) -> bool:
+        """Unpack batches of a few records, which would cost far more in steps of their own than their records do.
+
+        The limits are those of `unpack_run`. It also stops at anything unusual, and before the last batch, so that only
+        `_unpack_more` has to handle those. Returns whether it has added records.
+        """
+        start = self._after
+        if start is None or self._chunks is not None or self._skips or self.sieve is not None:
+            return False
+
+        batches = self._batches
+        topic, partition = self.where
+        found: list[Record] = []
+        max_bytes = self.unpacked_bytes + min(size_bytes, MAX_TINY_BYTES)
+        while len(batches) > 1 and self.unpacked_bytes <= max_bytes and len(found) < count:
+            batch = batches[0]
+            if isinstance(batch, range) or not HEADER_BYTES <= len(batch) <= MAX_TINY_BYTES:
+                break
+            if not 0 < _COUNT.unpack_from(batch)[0] < MIN_RUN:
+                break
+
+            try:
+                header, body = unpack(batch, MAX_UNPACKED_BYTES)
+            except KafkaError:
+                break
+            records = decode_few(topic, partition, header, body)
+            if records is None or records[0].offset < start:
+                break
+
+            found += records
+            self.buffered_bytes -= len(batches.popleft())
+            self.unpacked_bytes += len(body)
+            self._header = header
+            self._after = start = max(start, header.last_offset + 1)
+
+        if found:
+            self._add(found)
+        return bool(found)
+
+    def _add(self, records: list[Record]) -> None:
         if self.unpacked and not self.at:  # copying them for each tiny batch would take quadratic time
             self.unpacked += records
             return
@@ -545,11 +591,13 @@ class Position:
     def unpack_run(self, count: int, size_bytes: int) -> None:
         """Unpack until that many records are ready, or batches of that size have been opened."""
         max_bytes = self.unpacked_bytes + size_bytes
-        for _ in range(2 * MAX_JOINED_BATCHES):  # a batch takes at least two steps
+        min_left = max(len(self._batches) - MAX_JOINED_BATCHES, 0)
+        for _ in range(2 * MAX_JOINED_BATCHES):  # most batches take two steps
             is_enough = len(self.unpacked) - self.at >= count or self.unpacked_bytes > max_bytes
-            if is_enough or (self._chunks is None and not self._batches):
+            if is_enough or (self._chunks is None and len(self._batches) <= min_left):
                 break
-            self._unpack_more()
+            if not self._unpack_tiny(count - len(self.unpacked) + self.at, max_bytes - self.unpacked_bytes):
+                self._unpack_more()
 
     def hand_out(self, max_records: int | None = None) -> list[Record]:
         """Return the next records that have arrived, even if they were stored in several batches."""
