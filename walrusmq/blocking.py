@@ -206,7 +206,7 @@ def answering(method: Callable[..., None], ack_type: AcknowledgeType) -> Callabl
     def call(self: Blocking[AsyncShareConsumer], record: ShareRecord[Any, Any]) -> None:
         thread = self._require_thread()
         thread.check_caller()
-        thread.post(self._client._note_answer(record, ack_type))
+        thread.post_one_of_many(self._client._note_answer(record, ack_type))
         if _exit.has_begun:  # no later exit hook would send it
             _exit.flush()
 

@@ -13,6 +13,7 @@ from support.external.scripted_cluster import ADDRESS, ScriptedCluster
 
 from walrusmq.client import BrokerError, Closed, ConnectError, NotAcknowledged, ShareConsumer, Unreadable
 from walrusmq.client.failures.policy import Policy
+from walrusmq.client.share.links import AHEAD_LINGER_S
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Record, encode_batch
 
@@ -727,3 +728,34 @@ async def test_a_member_leaves_although_its_join_has_no_answer_yet(queue, is_fir
     await consumer.close()
 
     assert [each.request.member_epoch for each in queue.requests("ShareGroupHeartbeat")][-2:] == [0, -1]
+
+
+@in_client_time
+async def test_the_answers_of_quick_jobs_go_with_the_fetches_and_soon_after_the_last_one(queue):
+    jobs = [*range(14, 1014)]
+    queue.put(*jobs)
+    async with worker() as consumer:
+        async for job in consumer:
+            await asyncio.sleep(0.00005)
+            consumer.accept(job)
+            if job.offset == jobs[-1]:
+                break
+        assert not queue.requests("ShareAcknowledge")
+
+        await asyncio.sleep(AHEAD_LINGER_S)
+        assert [at for _, _, first, last in queue.acknowledged for at in range(first, last + 1)] == jobs
+
+
+@in_client_time
+async def test_jobs_that_were_read_ahead_are_put_back_and_never_accepted(queue):
+    queue.put(*range(14, 1014))
+    async with worker() as consumer:
+        async for job in consumer:
+            if job.offset == 100:
+                break
+            consumer.accept(job)
+        await asyncio.sleep(1)
+
+        answers = {at: answer for _, answer, first, last in queue.acknowledged for at in range(first, last + 1)}
+        assert [at for at, answer in answers.items() if answer == "accept"] == [*range(14, 100)]
+        assert (answers.get(100), answers[101]) == (None, "put back")

@@ -3,14 +3,19 @@
 import asyncio
 import contextvars
 import inspect
+import random
 import threading
+import time
 import weakref
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
+from support.seeds import seeds
 from support.waiting import eventually, until
 
 from walrusmq.client import ClientError, Closed
+from walrusmq.client.threads import client_thread
 from walrusmq.client.threads.client_thread import Call, ClientThread
 
 
@@ -167,3 +172,35 @@ def test_clients_share_the_loop_that_runs_in_their_real_thread(thread, monkeypat
 
     thread.release()
     assert run(thread, asyncio.sleep(0, "still there")) == "still there"
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_posts_that_share_a_timer_all_run_in_order_without_a_call(thread, seed) -> None:
+    rng = random.Random(seed)
+    ran = []
+    for number in range(200):
+        rng.choice((thread.post, *[thread.post_one_of_many] * 5))(partial(ran.append, number))
+        if rng.random() < 0.1:  # so that posts meet the timer in each of its states
+            time.sleep(rng.uniform(0, 3 * client_thread.POLL_S))
+
+    eventually(lambda: len(ran) == 200)
+    assert ran == list(range(200))
+
+
+def test_a_call_and_the_loops_end_do_not_wait_for_the_timer_of_the_posts(monkeypatch) -> None:
+    async def look():
+        return list(ran)
+
+    monkeypatch.setattr(client_thread, "POLL_S", 3600)
+    thread = ClientThread.open("test")
+    ran = []
+    try:
+        for number in range(2):
+            thread.post_one_of_many(partial(ran.append, number))
+            assert run(thread, look()) == list(range(number + 1))
+        thread.post_one_of_many(partial(ran.append, 2))
+    finally:
+        thread.release()
+
+    thread.post_one_of_many(partial(ran.append, 3))
+    assert ran == [0, 1, 2, 3]

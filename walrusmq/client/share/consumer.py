@@ -466,7 +466,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         elif lock.has_worker:  # `process` treats this as a failure of the handler
             lock.answer = None
         else:
-            self._record_failures([Acknowledgement(lock, AcknowledgeType.ACCEPT)], error)
+            self._record_failures([(lock, AcknowledgeType.ACCEPT)], error)
             lock.is_automatic = True
             self._send_answer(lock, AcknowledgeType.RELEASE)
 

@@ -235,6 +235,7 @@ class ShareFetcher:
         if not ahead or len(self._arrived) <= wanted:
             return
 
+        link.has_read_ahead = not is_suspect
         self._unclaimed_at = clocks.steady_s() + MAX_AHEAD_S
         if is_suspect:
             while len(self._arrived) > wanted:
@@ -316,7 +317,7 @@ class ShareFetcher:
                 return
 
             link.fetched_at = clocks.steady_s()
-            link.had_records = False
+            link.had_records = link.has_read_ahead = False
             request, sent = link.session.fetch_request(partitions.assigned, most, math.ceil(wait_s * 1000))
             try:
                 response, parts = await self.links.exchange(link, request, sent, wait_s)

@@ -19,6 +19,8 @@ from walrusmq.runtime.timing import clocks
 
 LINGER_S = 0.005
 """How long an acknowledgement waits for a fetch that can carry it."""
+AHEAD_LINGER_S = 0.02
+"""The same while jobs are read ahead. The next fetch comes only after all of them."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -36,6 +38,8 @@ class Link:
     can_put_back: bool = False
     """See `Limit`. It is known once the leader has sent a record."""
     linger: asyncio.TimerHandle | None = None
+    has_read_ahead: bool = False
+    """Whether its last fetch has brought more jobs than the program waited for."""
 
 
 class Links:
@@ -74,6 +78,10 @@ class Links:
     async def exchange(self, link: Link, request: Any, sent: Sent, wait_s: float = 0) -> tuple[Any, dict[Any, Any]]:
         """Send a session's next request. An error of the whole request ends the session, and is raised."""
         session = link.session
+        if link.linger is not None and not session.has_unsent:  # later answers get their own full wait
+            link.linger.cancel()
+            link.linger = None
+
         sent_at = clocks.steady_s()
         try:
             response = await session.connection.send(request, self._cluster.request_timeout_s + wait_s)
@@ -132,7 +140,8 @@ class Links:
                 self.spawn(self._send(link))
 
         if link.linger is None and link.session.has_unsent:
-            link.linger = self._loop.call_later(0 if client_clock().is_behind else LINGER_S, send)
+            linger_s = AHEAD_LINGER_S if link.has_read_ahead else LINGER_S
+            link.linger = self._loop.call_later(0 if client_clock().is_behind else linger_s, send)
 
     async def _send(self, link: Link) -> None:
         """Wait for the request in flight, and send what is left. The session reports what fails."""

@@ -10,8 +10,10 @@ worker dies. So only a program that keeps finishing its jobs quickly reads ahead
 
 QUICK_S = 0.001
 """The longest average time between two jobs that counts as quick."""
-MIN_QUICK_JOBS = 32
-"""Reading ahead begins after this many quick jobs in a row, and then at most doubles with each fetch."""
+MAX_PAUSE_S = 0.05
+"""How far a program may fall behind that pace. A busy machine or a garbage collection pauses even the quickest one."""
+MIN_QUICK_JOBS = 8
+"""Reading ahead begins after this many quick jobs, and then at most doubles with each fetch."""
 MAX_AHEAD = 200
 """By default, a group may lock ten times as many records of a partition."""
 MAX_AHEAD_S = 0.25
@@ -24,6 +26,7 @@ class ReadAhead:
         self._quick_count = 0
         self._count = 0
         self._busy_s = 0.0
+        self._behind_s = 0.0
 
     def note(self, count: int, busy_s: float) -> None:
         """Note that some jobs have kept the program busy for this long."""
@@ -38,8 +41,14 @@ class ReadAhead:
 
     def plan(self) -> int:
         """How many more jobs the next fetch may ask for."""
-        is_quick = self._busy_s <= self._count * QUICK_S
-        self._quick_count = min(self._quick_count + self._count, MAX_AHEAD) if is_quick else 0
+        excess_s = self._busy_s - self._count * QUICK_S
+        self._behind_s = max(self._behind_s + excess_s, 0)
+        if self._behind_s > MAX_PAUSE_S:
+            self._behind_s = MAX_PAUSE_S
+            self._quick_count = 0
+        elif excess_s <= 0:
+            self._quick_count = min(self._quick_count + self._count, MAX_AHEAD)
+
         self._count = 0
         self._busy_s = 0.0
         return self._quick_count if self._quick_count >= MIN_QUICK_JOBS else 0

@@ -73,6 +73,8 @@ class AcquisitionLock:
     """When the request for the lock or its last renewal was sent. The broker's timer began no earlier."""
     expires_at: float
     """The time by which the broker's lock has certainly expired."""
+    warn_at: float = 0.0
+    """When the log next warns that the record is unfinished. Its lock can stall the partition."""
     ack_type: AcknowledgeType | None = None
     """How the record was answered. Renewing its lock isn't an answer."""
     answer: AcknowledgeType | None = None
@@ -98,8 +100,6 @@ class AcquisitionLock:
     """A renewal that has failed isn't tried again before this."""
     is_doubtful: bool = False
     """Whether its last renewal has failed."""
-    warn_at: float = 0.0
-    """When the log next warns that the record is unfinished. Its lock can stall the partition."""
     lost: ClientError | None = None
     """Why the lock has ended without an answer."""
 
@@ -170,7 +170,7 @@ def acquired_in(data: memoryview, where: TopicPartition, offsets: Collection[int
         if not header.is_control:
             for records in decode_records(*where, header, body):
                 if records[-1].offset >= first:
-                    yield from (record for record in records if record.offset in offsets)
+                    yield from [record for record in records if record.offset in offsets]
                 if records[-1].offset >= last:
                     return
 

@@ -6,7 +6,8 @@ A session lives as long as its connection. When that ends, the leader releases t
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Set
-from typing import Any, NamedTuple
+from operator import attrgetter
+from typing import Any
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.errors import BrokerError, ClientError
@@ -35,16 +36,12 @@ RENEW_AT = 1 / 3
 RETRY_RENEWAL_AT = 1 / 10
 EXPIRED = "its lock has expired: renew it, or raise the group's share.record.lock.duration.ms"
 
+_OFFSET = attrgetter("offset")
+
 log = logging.getLogger("walrusmq.client")
 
-
-class Acknowledgement(NamedTuple):
-    """An answer or a renewal on its way to the leader."""
-
-    lock: AcquisitionLock
-    ack_type: AcknowledgeType
-
-
+type Acknowledgement = tuple[AcquisitionLock, AcknowledgeType]
+"""An answer or a renewal on its way to the leader. Each job has one, and a NamedTuple takes ten times as long."""
 type Sent = dict[Assigned, list[Acknowledgement]]
 """The acknowledgements of one request."""
 type Report = Callable[[list[Acknowledgement], ClientError], None]
@@ -83,7 +80,7 @@ class ShareSession:
         if ack_type is not AcknowledgeType.RENEW:
             lock.ack_type = ack_type
         if lock.lost is not None:
-            self._fail([Acknowledgement(lock, ack_type)], lock.lost)
+            self._fail([(lock, ack_type)], lock.lost)
         elif ack_type is not AcknowledgeType.RENEW or not lock.is_renewing:
             lock.is_renewing = ack_type is AcknowledgeType.RENEW
             self._queued[lock] = None
@@ -140,11 +137,7 @@ class ShareSession:
                 self._forget(lock)
                 if ack_type is AcknowledgeType.REJECT or (lock.is_last and ack_type is not AcknowledgeType.GAP):
                     self._report_given_up(lock, f"its last answer wasn't confirmed ({why})", is_sure=False)
-        if failed := [
-            acknowledgement
-            for acknowledgement in acknowledgements
-            if acknowledgement.ack_type is not AcknowledgeType.GAP
-        ]:
+        if failed := [(lock, ack_type) for lock, ack_type in acknowledgements if ack_type is not AcknowledgeType.GAP]:
             self._report(failed, why)
 
     def _report_given_up(self, lock: AcquisitionLock, why: str, *, is_sure: bool = True) -> None:
@@ -166,20 +159,20 @@ class ShareSession:
         searched = set(sent)
         self._suspects = {assigned: halves for assigned, halves in self._suspects.items() if halves}
 
-        for lock in [lock for lock in self._queued if lock.assigned not in searched]:
-            del self._queued[lock]
-            ack_type = AcknowledgeType.RENEW if lock.ack_type is None else lock.ack_type
-            sent.setdefault(lock.assigned, []).append(Acknowledgement(lock, ack_type))
+        queued = self._queued
+        self._queued = {lock: None for lock in queued if lock.assigned in searched} if searched else {}
+        for lock in sorted(queued, key=_OFFSET):
+            if lock.assigned not in searched:
+                ack_type = AcknowledgeType.RENEW if lock.ack_type is None else lock.ack_type
+                sent.setdefault(lock.assigned, []).append((lock, ack_type))
 
         lost: dict[ClientError, list[Acknowledgement]] = {}
         for own in sent.values():
-            for acknowledgement in own:
-                if acknowledgement.lock.lost is not None:
-                    lost.setdefault(acknowledgement.lock.lost, []).append(acknowledgement)
-            own[:] = sorted(
-                (acknowledgement for acknowledgement in own if acknowledgement.lock.lost is None),
-                key=lambda acknowledgement: acknowledgement.lock.offset,
-            )
+            for lock, ack_type in own:
+                if lock.lost is not None:
+                    lost.setdefault(lock.lost, []).append((lock, ack_type))
+            if lost:
+                own[:] = [(lock, ack_type) for lock, ack_type in own if lock.lost is None]
         for why, failed in lost.items():
             self._fail(failed, why)
 
@@ -240,9 +233,7 @@ class ShareSession:
         sent = self._pop_unsent()
         request = self.close_request()
         request.share_session_epoch = self.epoch
-        request.is_renew_ack = any(
-            acknowledgement.ack_type is AcknowledgeType.RENEW for own in sent.values() for acknowledgement in own
-        )
+        request.is_renew_ack = any(ack_type is AcknowledgeType.RENEW for own in sent.values() for _, ack_type in own)
         for topic_id, numbers in _by_topic(sent).items():
             partitions = [
                 share_acknowledge.AcknowledgePartition(
@@ -276,7 +267,7 @@ class ShareSession:
             if code == ErrorCode.INVALID_RECORD_STATE and len(own) > 1:
                 self._suspects.setdefault(assigned, deque()).extendleft((own[len(own) // 2 :], own[: len(own) // 2]))
             elif code:
-                self._fail(own, BrokerError(code, f"acknowledging in {own[0].lock.where}", message))
+                self._fail(own, BrokerError(code, f"acknowledging in {own[0][0].where}", message))
             else:
                 self._confirm(own, sent_at, now)
         return parts
@@ -290,6 +281,9 @@ class ShareSession:
                 lock.lock_s = self.lock_s
                 continue
             self._forget(lock)
+            if ack_type is AcknowledgeType.ACCEPT:
+                continue
+
             is_spent = ack_type is AcknowledgeType.RELEASE or (
                 ack_type is AcknowledgeType.PUT_BACK and not lock.limit.can_put_back
             )
@@ -308,25 +302,17 @@ class ShareSession:
         now: float,
     ) -> dict[int, AcquisitionLock]:
         """Hold these offsets, each with its delivery count. If one was held already, that lock has expired."""
-        self._lose(
-            [self.locks[assigned, offset] for offset in counts if (assigned, offset) in self.locks], _lock_expired()
-        )
-        locks = {
-            offset: AcquisitionLock(
-                self,
-                assigned,
-                where,
-                offset,
-                count,
-                limit,
-                self.lock_s,
-                sent_at,
-                now + self.lock_s,
-                warn_at=now + FIRST_WARNING_S,
-            )
-            for offset, count in counts.items()
-        }
-        self.locks.update(((assigned, offset), lock) for offset, lock in locks.items())
+        held = self.locks
+        if expired := [held[assigned, offset] for offset in counts if (assigned, offset) in held]:
+            self._lose(expired, _lock_expired())
+
+        locks = {}
+        lock_s = self.lock_s
+        expires_at = now + lock_s
+        warn_at = now + FIRST_WARNING_S
+        for offset, count in counts.items():  # keywords would double the time of this call
+            lock = AcquisitionLock(self, assigned, where, offset, count, limit, lock_s, sent_at, expires_at, warn_at)
+            locks[offset] = held[assigned, offset] = lock
         return locks
 
 

@@ -22,9 +22,12 @@ from functools import partial
 from typing import Any
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
+from walrusmq.client.network.frozen_clock import is_frozen
 from walrusmq.client.threads.tray import Tray
 from walrusmq.runtime.work.loop_thread import LoopThread
 
+POLL_S = 0.002
+"""While a program keeps answering jobs, the loop looks for its posts this often, and needn't be woken."""
 WIND_DOWN_S = 5.0
 """How long a stopping loop waits for its remaining tasks. Those were cancelled earlier, and usually end at once."""
 
@@ -160,6 +163,8 @@ class ClientThread(LoopThread):
         self._posts: deque[Callable[[], object]] = deque()
         self._is_woken = False
         """Whether the loop will run the posts."""
+        self._is_polling = False
+        """Whether a timer will run them."""
 
     @classmethod
     def open(cls, name: str) -> ClientThread:
@@ -271,6 +276,23 @@ class ClientThread(LoopThread):
             except BaseException:  # after Ctrl-C, the next post must try again
                 self._is_woken = False
                 raise
+
+    def post_one_of_many(self, callback: Callable[[], object]) -> None:
+        """Like `post`, but it may take `POLL_S` longer. Waking the loop costs far more than a small callback."""
+        self._posts.append(callback)
+        if not self._is_polling or self.is_stopped:
+            self.post(self._start_polling)
+
+    def _start_polling(self) -> None:
+        if not self._is_polling and not self.is_stopped and not is_frozen(self.loop):
+            self._is_polling = True
+            self.loop.call_later(POLL_S, self._poll)
+
+    def _poll(self) -> None:
+        self._is_polling = False  # first, so that no post is overlooked
+        if self._posts:
+            self._start_polling()
+            self._run_posts()
 
     def _run_posts(self) -> None:
         self._is_woken = False
