@@ -286,6 +286,7 @@ async def test_records_that_leave_a_gathering_batch_count_against_none_of_its_li
 @pytest.mark.parametrize("max_records", [None, 10])
 @in_client_time
 async def test_unpacking_a_long_backlog_lets_the_loop_run_and_cuts_no_batch_short(monkeypatch, max_records):
+    monkeypatch.setattr(positions, "MAX_TINY_BYTES", 0)  # these batches stand for large ones
     unpack = positions.unpack
     monkeypatch.setattr(positions, "unpack", lambda *arguments: block(0.004) or unpack(*arguments))
     ticks_s = []
