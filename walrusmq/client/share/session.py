@@ -137,7 +137,7 @@ class ShareSession:
                 self._forget(lock)
                 if ack_type is AcknowledgeType.REJECT or (lock.is_last and ack_type is not AcknowledgeType.GAP):
                     self._report_given_up(lock, f"its last answer wasn't confirmed ({why})", is_sure=False)
-        if failed := [(lock, ack_type) for lock, ack_type in acknowledgements if ack_type is not AcknowledgeType.GAP]:
+        if failed := [each for each in acknowledgements if each[1] is not AcknowledgeType.GAP]:
             self._report(failed, why)
 
     def _report_given_up(self, lock: AcquisitionLock, why: str, *, is_sure: bool = True) -> None:
