@@ -53,7 +53,7 @@ async def ask_for_replicas(cluster: Cluster, request: AlterPartitionReassignment
     check(response.error_code, what, response.error_message)
     for outcome in the_one(response.responses, what).partitions:
         if outcome.error_code == ErrorCode.INVALID_REPLICA_ASSIGNMENT:
-            why = "this broker can't choose the nodes: it is Apache Kafka, or a WalrusMQ from before replication"
+            why = "this broker can't choose the nodes: that needs WalrusMQ"
             raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, why)
         check(outcome.error_code, what, outcome.error_message)
 

@@ -91,8 +91,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         self.expected_bytes = 0
         """How much the protocol needs before it can continue. If less arrives, the read may be delayed."""
 
-        # Call the C object directly. Python's wrapper would add a third to the time for a small record.
-        self._read: Callable[[int, memoryview], int] = cast(Any, getattr(self.session, "_sslobj", self.session)).read
+        self._read = cast("Callable[[int, memoryview], int]", self.session.read)  # with a buffer, it returns a count
         self._loop = asyncio.get_running_loop()
         self._socket: asyncio.Transport
         self._protocol: asyncio.BufferedProtocol | None = None
