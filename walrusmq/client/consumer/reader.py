@@ -341,6 +341,8 @@ class Reader:
         self.begin_read()
         if self._clock.is_behind:
             await self._end_turn()
+        if self.fetcher.readable:  # a timer costs more than a few records
+            return True
 
         loop = asyncio.get_running_loop()
         limit = asyncio.timeout_at(deadline)
