@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 from support.processes.broker_process import free_address
-from support.processes.copying import commit, committed, fill_with_gaps, killed_at
+from support.processes.copying import commit, committed, delete_records, fill_with_gaps, killed_at
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer, ShareConsumer
@@ -17,6 +17,7 @@ from walrusmq.cli.copy import sides
 from walrusmq.cli.copy.sides import Side
 from walrusmq.client import TopicPartition
 from walrusmq.client.network.servers import Servers
+from walrusmq.client.offsets import lookups
 from walrusmq.client.offsets.committed import Commit
 
 pytestmark = pytest.mark.slow
@@ -353,3 +354,20 @@ def test_verify_finds_a_record_that_differs(source, target, copier, monkeypatch,
     code, said = copier("t", "--verify")
     assert (code, "at offset 2" in said or "for 1 of its keys" in said) == (1, True)
     assert copier("t", "--promote")[0] == (policy == "delete")  # a later pass may still mend keys
+
+
+def test_a_check_asks_for_the_first_offsets_once_for_the_seams_and_once_for_the_rest(source, copier, monkeypatch):
+    source.create_topic("t", retention_ms=-1)
+    source.send("t", "a")
+    source.send("t", "b")
+    delete_records(source.bootstrap_servers, "t", 1)
+    assert copier("t")[0] == 0
+    ask_leader, asked = lookups._ask_leader, []
+
+    async def counting(cluster, leader, wanted, *rest):
+        is_source = str(cluster.metadata.nodes[leader].port) in source.bootstrap_servers
+        asked.append(is_source and lookups.EARLIEST in wanted.values())
+        return await ask_leader(cluster, leader, wanted, *rest)
+
+    monkeypatch.setattr(lookups, "_ask_leader", counting)
+    assert (copier("t", "--check", "--no-schemas")[0], sum(asked)) == (0, 2)

@@ -64,7 +64,7 @@ def _say_what_is_missing(job: Job, topic: TopicCopy, mirror: Mirror | None) -> N
             f"lacked {counted(mirror.lag, 'offset')}, and it may lack whatever was written to the source since"
         )
 
-    holes = [copy.hole_in_words(*copy.hole[:2]) for copy in topic.copies if copy.hole]
+    holes = [copy.hole_in_words() for copy in topic.copies if copy.hole]
     for line in filter(None, [topic.state.divergence, *holes]):
         job.progress.notify(line)
 

@@ -106,12 +106,8 @@ async def find_late(job: Job, topic: TopicCopy) -> str:
     """What to say of the records that have reached the source since the switch. Empty if there are none."""
     starts = _first_missing(topic)
     ends = await job.source.stable_ends(starts)
-    counts = []
-
-    async def count(where: TopicPartition) -> None:
-        counts.append(await late_records.count(topic.logs(where.partition)[0], starts[where], ends[where]))
-
-    await job.read_each(ends, count)
+    logs = [topic.logs(where.partition)[0] for where in ends]
+    counts = await job.read_each(logs, lambda log: late_records.count(log, starts[log.where], ends[log.where]))
     if not any(counts):
         return ""
 
@@ -151,9 +147,8 @@ async def _inspect_copied(job: Job, topic: TopicCopy, report: TopicReport, their
 
     copies = {copy.where: copy for copy in topic.copies}
     starts = await job.target.starts(copies)
-    report.differences += [
-        copy.hole_in_words(*copy.hole[:2]) for copy in topic.copies if copy.hole and starts[copy.where] < copy.hole[2]
-    ]
+    holed = (copy for copy in topic.copies if copy.hole and starts[copy.where] < copy.hole[2])
+    report.differences += [copy.hole_in_words() for copy in holed]
 
     # Retention removes whole segments, so the target may be first to drop records that have expired on both.
     policy, our_policy = RetentionPolicy.of(theirs), RetentionPolicy.of(ours)

@@ -2,9 +2,9 @@
 
 import asyncio
 import copy
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.cli.copy.journal import Journal
 from walrusmq.cli.copy.progress import CopyProgress
@@ -104,11 +104,11 @@ class Job:
         other.options = self.options._replace(check=True)
         return other
 
-    async def read_each[T](self, partitions: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]]) -> None:
+    async def read_each[T, R](self, partitions: Iterable[T], work: Callable[[T], Awaitable[R]]) -> list[R]:
         """Like `for_each`, for work that holds a partition's batches in memory."""
 
-        async def limited(partition: T) -> None:
+        async def limited(partition: T) -> R:
             async with self._reading:
-                await work(partition)
+                return await work(partition)
 
-        await for_each(partitions, limited)
+        return await for_each(partitions, limited)

@@ -169,12 +169,13 @@ class PartitionCopy:
         first = self.position
         await self._renumber()
         self._has_missed_offsets = True
-        self._progress.fail(self.hole_in_words(first, source_start))
+        self._progress.fail(self.hole_in_words((first, source_start)))
         while self._waypoint.source_offset < source_start:
             await self._add_waypoint([], source_offset=source_start, hole=(first, source_start, self.target_end))
 
-    def hole_in_words(self, first: int, end: int) -> str:
-        """A message that names the missing offsets, and says what to do."""
+    def hole_in_words(self, hole: tuple[int, ...] = ()) -> str:
+        """A message that names the offsets of this hole or else the stored one, and says what to do."""
+        first, end, *_ = hole or self.hole
         return (
             f"the source has deleted offsets {first} to {end - 1} of {self.where} before they could be copied: raise "
             "its retention. --allow-differences accepts the loss"

@@ -192,16 +192,15 @@ class Log(NamedTuple):
             return await anext(records, None) is not None
 
 
-async def for_each[T](
-    items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]], at_once: int = MAX_AT_ONCE
-) -> None:
-    """Work on several items at a time. The first error stops all."""
+async def for_each[T, R](items: Iterable[T], work: Callable[[T], Awaitable[R]], at_once: int = MAX_AT_ONCE) -> list[R]:
+    """Work on several items at a time, and return the results in any order. The first error stops all."""
     listed = list(items)
     left = iter(listed)
+    results: list[R] = []
 
     async def worker() -> None:
         for item in left:
-            await work(item)
+            results.append(await work(item))
 
     workers = [asyncio.create_task(worker()) for _ in listed[:at_once]]
     try:
@@ -210,3 +209,4 @@ async def for_each[T](
         for running in workers:
             running.cancel()
         await asyncio.gather(*workers, return_exceptions=True)
+    return results

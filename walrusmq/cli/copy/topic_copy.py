@@ -21,6 +21,7 @@ from walrusmq.cli.copy.waypoints import KEPT_OFFSETS, TopicKey, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.raw_batches import Offsets
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
@@ -92,7 +93,7 @@ class TopicCopy:
     @property
     def earlier(self) -> EarlierCopy | None:
         """The copy in the other direction, if there was one."""
-        has_come = self.ours and (self.name, self.theirs.topic_id.hex(), 0) in self._job.source_journal.chains
+        has_come = (self.name, self.theirs.topic_id.hex(), 0) in self._job.source_journal.chains
         earlier = EarlierCopy(self._job, self.theirs, self.ours) if self.ours and has_come else None
         return earlier if earlier and earlier.chains else None
 
@@ -219,13 +220,10 @@ class TopicCopy:
         if self._is_reflected:
             return
 
-        assert self.ours is not None
-        self._check_partitions()
+        ends = await self._target_ends(self.partitions)
         await earlier.check_target()
-
-        starts = await self._job.source.starts(self.partitions)
-        ends = await self._job.target.ends(self.partitions[: len(self.ours.partitions)])
-        self._beginnings = {where: (start, ends.get(where, 0)) for where, start in (starts | earlier.starts()).items()}
+        starts = await self._job.source.starts(self.partitions) | earlier.starts()
+        self._beginnings = {where: (start, ends.get(where, 0)) for where, start in starts.items()}
         self._mode = await modes.choose(self._job, self.theirs, self._beginnings, earlier.state.late_producers)
 
     async def _plan_rest(self, chains: Mapping[int, Chain]) -> None:
@@ -280,10 +278,8 @@ class TopicCopy:
 
     async def _plan_beginnings(self, partitions: list[TopicPartition]) -> None:
         job = self._job
-        self._check_partitions()
-        present = [where for where in partitions if self.ours and where.partition < len(self.ours.partitions)]
-        ends = await job.target.ends(present)
-        if ends != await job.target.starts(present):
+        ends = await self._target_ends(partitions)
+        if ends != await job.target.starts(ends):
             raise Failed(
                 f"{self.name} on the target has records that no copy wrote, and they would be mixed with the source's. "
                 "Leave it out with --exclude. Deleting it there would lose those records"
@@ -292,12 +288,15 @@ class TopicCopy:
         starts = await job.source.starts(partitions)
         self._beginnings = {where: (start, ends.get(where, 0)) for where, start in starts.items()}
 
-    def _check_partitions(self) -> None:
-        if self.ours and len(self.ours.partitions) > len(self.partitions):
+    async def _target_ends(self, partitions: list[TopicPartition]) -> Offsets:
+        """Of those that the target has. Raises Failed if it has more partitions than the source."""
+        present = len(self.ours.partitions) if self.ours else 0
+        if present > len(self.partitions):
             raise Failed(
-                f"{self.name} has {counted(len(self.partitions), 'partition')} on the source, but "
-                f"{len(self.ours.partitions)} on the target, so keys would go to other partitions there"
+                f"{self.name} has {counted(len(self.partitions), 'partition')} on the source, but {present} on the "
+                "target, so keys would go to other partitions there"
             )
+        return await self._job.target.ends(where for where in partitions if where.partition < present)
 
     async def set_up(self) -> None:
         """Prepare the target, and take the topic over from earlier runs."""
@@ -401,12 +400,7 @@ class TopicCopy:
         job.journal.claim(self.key)
         await job.journal.update(self.key, holder=job.journal.run if holds else "")
 
-        fenced = []
-
-        async def take(copy: PartitionCopy) -> None:
-            fenced.append(await copy.take_over())
-
-        await for_each(self.copies, take, AT_ONCE)
+        fenced = await for_each(self.copies, PartitionCopy.take_over, AT_ONCE)
         if was_held or any(fenced):
             await asyncio.sleep(journal.TAKEOVER_S)
 
@@ -446,17 +440,14 @@ class TopicCopy:
         if unsure and self.is_mirror and self.state.stage is Stage.MIRROR:
             gaps = await job.target.gaps([self.name])
             jumped = {where: found[-1][1] for where, found in gaps.items() if found}
-            unsure = [
-                copy
-                for copy in unsure
-                if jumped.get(copy.where, 0) > copy.target_end or not copy.trust(ends[copy.where])
-            ]
-        await job.read_each(unsure, lambda copy: copy.check_target())
+            steady = {copy for copy in unsure if jumped.get(copy.where, 0) <= copy.target_end}
+            unsure = [copy for copy in unsure if not (copy in steady and copy.trust(ends[copy.where]))]
+        await job.read_each(unsure, PartitionCopy.check_target)
 
     async def _check_target(self) -> None:
         ends = await self._job.target.ends([copy.where for copy in self.copies])
         unsure = [copy for copy in self.copies if ends[copy.where] != copy.target_end]
-        await self._job.read_each(unsure, lambda copy: copy.check_target())
+        await self._job.read_each(unsure, PartitionCopy.check_target)
 
     async def _give_way(self, in_use: InUse) -> None:
         """End the copy where the other producers' records begin."""

@@ -1,5 +1,6 @@
 """The *waypoints* of ``walrusmq copy``, which map copied records to their source offsets. No I/O."""
 
+import dataclasses
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
@@ -88,16 +89,8 @@ class Waypoint:
         except (TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ValueError("not a waypoint") from error
 
-        numbers = (
-            partition,
-            waypoint.number,
-            waypoint.source_offset,
-            waypoint.target_offset,
-            waypoint.producer_id,
-            waypoint.sequence,
-            waypoint.turn,
-        )
-        has_numbers = all(type(number) is int and number >= 0 for number in (*numbers, waypoint.room, *steps, *hole))
+        counts = [getattr(waypoint, each.name) for each in dataclasses.fields(cls) if each.type is int]
+        has_numbers = all(type(number) is int and number >= 0 for number in (partition, *counts, *steps, *hole))
         has_lengths = len(hole) in (0, 3) and len(steps) % 2 == 1
         has_names = type(name) is str and type(topic_id) is str and type(waypoint.origin) is str
         if not (is_known and has_numbers and has_lengths and has_names):
