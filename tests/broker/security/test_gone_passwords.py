@@ -23,7 +23,6 @@ from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings.value_types import HiddenText
 from walrusmq.cli import main
-from walrusmq.cli.nodes.drain import change_settings
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.timing.time_slicer import run_to_end
