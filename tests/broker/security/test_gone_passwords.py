@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings.value_types import HiddenText
 from walrusmq.cli import main
-from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client import BrokerError
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
@@ -183,8 +183,8 @@ async def test_a_listed_user_goes_with_its_line_unless_it_has_got_a_password_in_
 async def test_mechanisms_that_cannot_apply_are_refused_at_run_time(tmp_path, value):
     async with node_with_logins(tmp_path) as node, Admin(node.bootstrap_servers, **ADA) as admin:
         await admin.alter_node_configs({"sasl.enabled.mechanisms": "SCRAM-SHA-256"})
-        with pytest.raises(Failed, match="must be a list of"):
-            await change_settings(None, {"sasl.enabled.mechanisms": value}, admin)
+        with pytest.raises(BrokerError, match="must be a list of"):
+            await admin.alter_node_configs({"sasl.enabled.mechanisms": value})
         assert node.services.logins.rules.mechanisms == ("SCRAM-SHA-256",)
 
 
