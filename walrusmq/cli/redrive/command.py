@@ -29,9 +29,9 @@ EXAMPLES = """
 """
 
 DETAILS = """
-It reads the dead letters of `process`, `groups skip`, share groups, Spring and Kafka Connect, whose group is `connect-`
-and the connector's name. A letter's headers choose its topic. So if others may write to TOPIC, check the topics that
---dry-run names.
+It reads the dead letters of `process`, `walrusmq groups skip`, share groups, Spring and Kafka Connect, whose group is
+`connect-` and the connector's name. A letter's headers choose its topic. So if others may write to TOPIC, check the
+topics that --dry-run names.
 
 Records keep their partition, key, value and headers, and get a new offset and timestamp. After an interruption, up to
 100 may be sent twice. Two runs that overlap send records twice. A later run may also repeat a record that several
