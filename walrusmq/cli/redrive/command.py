@@ -29,7 +29,7 @@ EXAMPLES = """
 """
 
 DETAILS = """
-It reads the dead letters of `process`, `walrusmq groups skip`, share groups, Spring and Kafka Connect, whose group is
+It reads the dead letters of `process`, skipped records, share groups, Spring and Kafka Connect, whose group is
 `connect-` and the connector's name. A letter's headers choose its topic. So if others may write to TOPIC, check the
 topics that --dry-run names.
 
