@@ -7,8 +7,11 @@ from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import members, three_nodes
 from support.nodes.tiered import in_memory
 
-from walrusmq.client import Admin, BrokerError
+from walrusmq.client import Admin, BrokerError, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
+
+T0 = TopicPartition("t", 0)
+T1 = TopicPartition("t", 1)
 
 
 async def firsts(admin, topic):
@@ -20,7 +23,7 @@ async def test_deleted_records_and_topics_come_back_until_they_are_erased(tmp_pa
         await admin.create_topic("t", partitions=1)
         await send_values(node.bootstrap_servers, "t", b"a", b"b", b"c")
 
-        await admin.delete_records("t", {0: 2})
+        await admin.delete_records({T0: 2})
         assert await firsts(admin, "t") == [2]
         (point,) = (await admin.list_restore_points("t")).topics
         await admin.restore_topic(point, validate_only=True)
@@ -45,12 +48,22 @@ async def test_a_mistake_in_a_purge_deletes_nothing(tmp_path):
         await send_values(node.bootstrap_servers, "t", b"a", b"b")
 
         with pytest.raises(ValueError, match="can't be negative"):
-            await admin.delete_records("t", {0: -1})
+            await admin.delete_records({T0: -1})
         with pytest.raises(BrokerError, match="t has 1 partition"):
-            await admin.delete_records("t", {0: 1, 1: 1})
+            await admin.delete_records({T0: 1, T1: 1})
         with pytest.raises(BrokerError, match="OFFSET_OUT_OF_RANGE"):
-            await admin.delete_records("t", {0: 3})
+            await admin.delete_records({T0: 3})
         assert await firsts(admin, "t") == [0]
+
+
+async def test_the_ends_of_several_topics_purge_them_all(tmp_path):
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        for topic in "tuv":
+            await admin.create_topic(topic, partitions=1)
+            await send_values(node.bootstrap_servers, topic, b"a", b"b")
+
+        await admin.delete_records(await admin.find_offsets("t") | await admin.find_offsets("u"))
+        assert [await firsts(admin, topic) for topic in "tuv"] == [[2], [2], [0]]
 
 
 async def test_a_purge_that_works_in_part_says_so(tmp_path):
@@ -58,7 +71,7 @@ async def test_a_purge_that_works_in_part_says_so(tmp_path):
         await admin.create_topic("t", partitions=2)
 
         with pytest.raises(BrokerError, match="purging t-0") as raised:
-            await admin.delete_records("t", {0: 1, 1: 0})
+            await admin.delete_records({T0: 1, T1: 0})
         assert raised.value.__notes__ == ["Only some partitions of t were purged."]
 
 

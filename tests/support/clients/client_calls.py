@@ -80,7 +80,7 @@ CALLS: dict[type, dict[str, Callable[[Any], Awaitable[object]]]] = {
         },
         **{name: getattr(Admin, name) for name in ("list_transactions", "list_users", "list_acls", "list_quotas")},
         "delete_group_offsets": lambda admin: admin.delete_group_offsets("g", "t"),
-        "delete_records": lambda admin: admin.delete_records("t", {0: 0}),
+        "delete_records": lambda admin: admin.delete_records({WHERE: 0}),
         "restore_topic": lambda admin: admin.restore_topic(RestorableTopic(name="t")),
         "alter_node_configs": lambda admin: admin.alter_node_configs({"slow.request.ms": None}),
         "remove_node": lambda admin: admin.remove_node(9),

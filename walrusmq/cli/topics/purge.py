@@ -73,7 +73,7 @@ async def _refuse_kept_topic(admin: Admin, name: str) -> None:
 async def delete_records(admin: Admin, purge: Purge) -> None:
     """Carry out the plan, and say if only a part of it has worked. Raises ClientError."""
     try:
-        await admin.delete_records(purge.topic, purge.starts)
+        await admin.delete_records({TopicPartition(purge.topic, index): at for index, at in purge.starts.items()})
     except ClientError as error:
         for note in getattr(error, "__notes__", ()):
             tell(note, err=True)

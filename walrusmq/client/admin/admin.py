@@ -61,6 +61,7 @@ from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeU
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
 from walrusmq.protocol.schema import Request
+from walrusmq.protocol.topic_partition import by_topic
 from walrusmq.runtime.text.plurals import counted
 
 CLUSTER_DEFAULT = -1
@@ -254,24 +255,25 @@ class Admin(AsyncioOnly):
         await self._change(f"deleting topic {name}", request, lambda response: response.responses)
         self._cluster.metadata.forget(name)
 
-    async def delete_records(self, topic: str, starts: Mapping[int, int]) -> None:
-        """Delete the oldest records of a topic. ``starts`` has the new first offset of each partition, by its number.
+    async def delete_records(self, starts: Mapping[TopicPartition, int]) -> None:
+        """Delete the oldest records of partitions. ``starts`` has their new first offsets, as from `find_offsets`.
 
         A full disk may add a minute to ``request_timeout_ms``. If only some partitions lose their records, a note on
         the error says so. Unlike ``walrusmq topics purge``, this also empties a protected topic.
 
         >>> async with Admin("localhost:9092") as admin, Producer("localhost:9092") as producer:
         ...     await admin.create_topic("drafts", partitions=1)
-        ...     sent = await producer.send("drafts", b"outdated")
-        ...     await admin.delete_records("drafts", {0: sent.offset + 1})
+        ...     _ = await producer.send("drafts", b"outdated")
+        ...     await admin.delete_records(await admin.find_offsets("drafts", "latest"))
         ...     print(*(await admin.find_offsets("drafts", "earliest")).values())
         1
         """
         if negative := [offset for offset in starts.values() if offset < 0]:  # to a broker, -1 means all records
             raise ValueError(f"an offset can't be negative: {negative[0]}")
 
-        await self._choose_partitions(topic, starts)
-        await deletions.delete_records(self._cluster, topic, starts)
+        for topic, numbers in by_topic(starts).items():
+            await self._choose_partitions(topic, numbers)
+        await deletions.delete_records(self._cluster, starts)
 
     @bounded
     async def list_restore_points(self, topic: str = "") -> RestorePoints:

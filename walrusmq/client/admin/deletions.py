@@ -9,6 +9,7 @@ from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, UndoRequest, UndoResponse
+from walrusmq.protocol.topic_partition import by_topic
 
 DELETE_TIMEOUT_S = 60
 """On a full disk, each partition may have to wait until those before it have freed some room."""
@@ -18,41 +19,47 @@ UNDO_VERSION = 6
 UNDO_TIMEOUT_MS = 10_000
 
 
-async def delete_records(cluster: Cluster, topic: str, starts: Mapping[int, int]) -> None:
+async def delete_records(cluster: Cluster, starts: Mapping[TopicPartition, int]) -> None:
     """Ask each partition's leader, and follow leaders that move. Raises ClientError."""
-    pending = dict(starts)
-
-    async def ask(leader: int, partitions: list[DeleteRecordsPartition]) -> None:
-        topics = [DeleteRecordsTopic(name=topic, partitions=partitions)]
-        request = DeleteRecordsRequest(topics=topics, timeout_ms=DELETE_TIMEOUT_S * 1000)
-        response = await cluster.ask_node(leader, request, wait_s=DELETE_TIMEOUT_S)
-
-        codes = {result.partition_index: result.error_code for each in response.topics for result in each.partitions}
-        refusals = []
-        for index in (partition.partition_index for partition in partitions):
-            if code := codes.get(index, ErrorCode.UNKNOWN_SERVER_ERROR):
-                refusals.append(BrokerError(code, f"purging {TopicPartition(topic, index)}"))
-            else:
-                del pending[index]
-        if refusals:
-            raise refusals[0]
+    pending = {TopicPartition(*where): offset for where, offset in starts.items()}
+    topics = by_topic(pending)
 
     async def attempt() -> None:
-        await cluster.refresh({topic})
+        await cluster.refresh(set(topics))
         by_leader = defaultdict(list)
-        for index, offset in pending.items():
-            leader = await cluster.leader(topic, index)
-            by_leader[leader].append(DeleteRecordsPartition(partition_index=index, offset=offset))
+        for where in pending:
+            by_leader[await cluster.leader(*where)].append(where)
 
         for leader, partitions in by_leader.items():
-            await ask(leader, partitions)
+            codes = await _ask_leader(cluster, leader, {where: pending[where] for where in partitions})
+            for where in partitions:
+                if not codes[where]:
+                    del pending[where]
+            for where in partitions:
+                check(codes[where], f"purging {where}")
 
     try:
-        await cluster.retry(f"purging {topic}", attempt, RETRIABLE_CODES)
+        await cluster.retry(f"purging {', '.join(topics)}", attempt, RETRIABLE_CODES)
     except ClientError as error:
         if len(pending) < len(starts):
-            error.add_note(f"Only some partitions of {topic} were purged.")
+            error.add_note(f"Only some partitions of {', '.join(topics)} were purged.")
         raise
+
+
+async def _ask_leader(cluster: Cluster, leader: int, starts: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
+    """Returns the error code of each partition."""
+    request = DeleteRecordsRequest(timeout_ms=DELETE_TIMEOUT_S * 1000)
+    for topic, numbers in by_topic(starts).items():
+        partitions = [
+            DeleteRecordsPartition(partition_index=at, offset=starts[TopicPartition(topic, at)]) for at in numbers
+        ]
+        request.topics.append(DeleteRecordsTopic(name=topic, partitions=partitions))
+
+    response = await cluster.ask_node(leader, request, wait_s=DELETE_TIMEOUT_S)
+    codes = {
+        (topic.name, each.partition_index): each.error_code for topic in response.topics for each in topic.partitions
+    }
+    return {where: codes.get(where, ErrorCode.UNKNOWN_SERVER_ERROR) for where in starts}
 
 
 async def ask_to_undo(cluster: Cluster, what: str, request: UndoRequest) -> UndoResponse:
