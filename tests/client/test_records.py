@@ -8,7 +8,8 @@ from support.seeds import seeds
 
 from walrusmq.client import decoding, encoding
 from walrusmq.client.decoding import decode_records
-from walrusmq.client.records import Record
+from walrusmq.client.encoding import pack_headers
+from walrusmq.client.records import Record, encode_headers
 from walrusmq.protocol.errors import InvalidRecord
 from walrusmq.protocol.records.batch import Producer, decode_batch
 from walrusmq.protocol.records.batch import Record as PlainRecord
@@ -295,3 +296,17 @@ def test_headers_survive_whatever_names_are_remembered(seed: int, monkeypatch) -
         assert decode_batch(batch).records[0][1:] == decode("t", 0, *unpack(batch))[0][3:] == record
         assert len(encoding._NAMES) <= 4
         assert all(len(name) <= encoding.MAX_REMEMBERED_NAME_BYTES for name in encoding._NAMES)
+
+
+def test_a_header_keeps_its_name_even_if_that_equals_an_earlier_one():
+    class AnyCase(str):
+        __slots__ = ()
+
+        def __eq__(self, other):
+            return self.lower() == other.lower()
+
+        def __hash__(self):
+            return hash(self.lower())
+
+    packed = [pack_headers(encode_headers([(name, b"")])) for name in ("q", AnyCase("Q"))]
+    assert packed == [b"\x02\x02q\x00", b"\x02\x02Q\x00"]

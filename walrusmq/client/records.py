@@ -97,7 +97,8 @@ def encode_headers(headers: HeadersLike | None) -> Headers:
     for name, value in pairs:
         if not isinstance(name, str):
             raise TypeError(f"a header name must be a string, not {type(name).__name__}")
-        encoded.append((name, value if type(value) is bytes else as_bytes(value)))
+        text = name if type(name) is str else str.__str__(name)  # a subclass's equality would mislead a cache of names
+        encoded.append((text, value if type(value) is bytes else as_bytes(value)))
     return tuple(encoded)
 
 

@@ -259,7 +259,8 @@ class Admin(AsyncioOnly):
         """Delete the oldest records of partitions. ``starts`` has their new first offsets, as from `find_offsets`.
 
         A full disk may add a minute to ``request_timeout_ms``. If only some partitions lose their records, a note on
-        the error says so. Unlike ``walrusmq topics purge``, this also empties a protected topic.
+        the error says so. Unlike ``walrusmq topics purge``, this also empties a protected topic. A topic that is
+        only compacted refuses with POLICY_VIOLATION.
 
         >>> async with Admin("localhost:9092") as admin, Producer("localhost:9092") as producer:
         ...     await admin.create_topic("drafts", partitions=1)
@@ -330,7 +331,8 @@ class Admin(AsyncioOnly):
         """Seal the open segments of a topic, so that the next ones open on the next node, or on the node ``to``.
 
         Returns the error of each partition that is refused, by its number. Each 100 partitions may take 20 seconds
-        more than ``request_timeout_ms``. Apache Kafka has no equivalent, and raises BrokerError.
+        more than ``request_timeout_ms``. ``to`` needs the default ``client_id``. Apache Kafka has no equivalent, and
+        raises BrokerError.
         """
         if partitions is None:
             partitions = await self._choose_partitions(topic, None)
