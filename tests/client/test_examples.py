@@ -24,6 +24,12 @@ MODULES = [walrusmq.blocking] + [
 NOT_FOR_KAFKA = {
     "alter_quotas": "Kafka shows a new quota only some time after its response",
     "alter_replicas": "Kafka can't choose the nodes",
+    "alter_node_configs": "Kafka has no such setting",
+    "balance_topic": "Kafka can't choose the nodes",
+    "erase_restore_points": "Kafka keeps no restore points",
+    "restore_topic": "Kafka keeps no restore points",
+    "remove_node": "Kafka can't remove a node with its data",
+    "roll_over": "Kafka has no such segments",
     "describe_segments": "Kafka has no such segments",
     "list_clients": "Kafka can't list its clients",
     "list_rebalances": "Kafka keeps no rebalances",

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from support.nodes.reports import Viewer, services_of
 
+from walrusmq.broker.diagnosis.reports import ClusterReports
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.overview import pages
 from walrusmq.broker.overview.pages import SECURITY_HEADERS, OverviewPages
@@ -57,7 +58,8 @@ class Page:
         more = {"access_of": lambda *_: Rights(*hidden), "registry": None, "meters": Meters(), "failovers": None}
         more["proposer"] = SimpleNamespace(controller_id=1)
         more["cluster"] = SimpleNamespace(call=None)
-        self.pages = OverviewPages(services_of(bench, knows_clients=knows_clients, **more), None, None)
+        node = services_of(bench, knows_clients=knows_clients, **more)
+        self.pages = OverviewPages(node, ClusterReports(node, None), None)
 
     async def get(self, target, **facts):
         path, _, query = target.partition("?")

@@ -428,7 +428,7 @@ async def test_copies_are_set_for_two_hundred_partitions_at_once_and_kafka_is_na
     parts = [of_t("responses", "name", {"error_code": code}) for code in (0, Code.INVALID_REPLICA_ASSIGNMENT)]
     answer(cluster, "AlterPartitionReassignments", {"error_code": Code.NOT_CONTROLLER}, *parts)
 
-    assert "it is Apache Kafka" in await outcome_of(lambda admin: admin.alter_replicas("t", "auto"))
+    assert "that needs WalrusMQ" in await outcome_of(lambda admin: admin.alter_replicas("t", "auto"))
     requests = [each.request for each in cluster.requests("AlterPartitionReassignments")]
     assert [(each.copies, len(each.topics[0].partitions)) for each in requests] == [(0, 200), (0, 200), (0, 1)]
 

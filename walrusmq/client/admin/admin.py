@@ -290,6 +290,10 @@ class Admin(AsyncioOnly):
         """Bring back one of the topics from `list_restore_points`, with all the ``records`` that it lists.
 
         A deleted topic can return under another ``name``. Newer records stay.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     for point in (await admin.list_restore_points("receipts")).topics:
+        ...         await admin.restore_topic(point)
         """
         name = point.name if name is None else name
         request = UndoRequest(action=RESTORE, name=name, restored=point, validate_only=validate_only)
@@ -297,7 +301,12 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def erase_restore_points(self, topic: str, *, validate_only: bool = False) -> list[RestorableTopic]:
-        """Make the deletions under a name final, and return their restore points. A present topic keeps its records."""
+        """Make the deletions under a name final, and return their restore points. A present topic keeps its records.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     print(await admin.erase_restore_points("receipts"))
+        []
+        """
         request = UndoRequest(action=ERASE, name=topic, validate_only=validate_only)
         return (await deletions.ask_to_undo(self._cluster, f"erasing {topic}", request)).topics
 
@@ -333,6 +342,11 @@ class Admin(AsyncioOnly):
         Returns the error of each partition that is refused, by its number. Each 100 partitions may take 20 seconds
         more than ``request_timeout_ms``. ``to`` needs the default ``client_id``. Apache Kafka has no equivalent, and
         raises BrokerError.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("readings", partitions=2)
+        ...     print(await admin.roll_over("readings"))
+        {}
         """
         if partitions is None:
             partitions = await self._choose_partitions(topic, None)
@@ -342,6 +356,10 @@ class Admin(AsyncioOnly):
         """Let the cluster choose the nodes of a compacted topic that was assigned by hand.
 
         It may take as long as `roll_over`. Raises BrokerError with POLICY_VIOLATION if the topic is pinned.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("prices", configs={"cleanup.policy": "compact"})
+        ...     await admin.balance_topic("prices")
         """
         await placement.balance(self._cluster, topic, await self._choose_partitions(topic, None))
 
@@ -563,6 +581,10 @@ class Admin(AsyncioOnly):
         """Change settings of all running nodes, or of one. None resets one to the value that a node started with.
 
         Unlike ``walrusmq node set``, this doesn't warn if a lower retention deletes records.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.alter_node_configs({"slow.request.ms": "100"})
+        ...     await admin.alter_node_configs({"slow.request.ms": None})
         """
         await nodes.alter_configs(self._cluster, configs, node)
 
@@ -575,6 +597,13 @@ class Admin(AsyncioOnly):
         there is news. Cancel the call to keep the node. A dead node is only removed if the others have copies of its
         records, or with ``lose_records``. Unlike ``walrusmq node remove``, this doesn't warn if too few nodes are left
         for a topic's replicas.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     try:
+        ...         await admin.remove_node(7, on_progress=print)
+        ...     except BrokerError as error:
+        ...         print(error.code.name)
+        BROKER_ID_NOT_REGISTERED
         """
         await nodes.remove(self._cluster, node, lose_records=lose_records, on_progress=on_progress)
 
