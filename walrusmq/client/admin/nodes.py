@@ -57,9 +57,11 @@ async def remove(
     request = UnregisterBrokerRequest(broker_id=node, loses_records=lose_records)
 
     reported = None
-    while (
-        response := await _ask_to_remove(cluster, request, staying)
-    ).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
+    while True:
+        response = await _ask_to_remove(cluster, request, staying)
+        if response.error_code != ErrorCode.REASSIGNMENT_IN_PROGRESS:
+            break
+
         if on_progress is not None and response.error_message != reported:
             reported = response.error_message
             on_progress(reported or "")

@@ -55,6 +55,7 @@ def read_number(data: bytes, at: int) -> tuple[int, int]:
             at += place + 1
     except IndexError:
         raise Mismatch(ENDS_EARLY) from None
+
     return ~size if first & 1 else size, at
 
 
