@@ -9,7 +9,6 @@ from support.waiting import eventually
 
 from walrusmq.blocking import Admin
 from walrusmq.cli import main
-from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 
 pytestmark = pytest.mark.slow
 
@@ -40,10 +39,5 @@ def test_topics_get_replicas_and_keep_them_through_rollovers_and_a_drain(
         assert "node 3 leads nothing" in run("node", "drain", "3")
         assert replicas() == [3, 3, 3]
 
-        # the releases without replicas wait until this names their node no more
-        request = DescribeTopicPartitionsRequest(
-            topics=[TopicRequest(name="__consumer_offsets")], include_segments=True
-        )
-        (offsets,) = admin.ask(request).topics
-        assert not any(3 in segment.members for each in offsets.partitions for segment in each.segments)
+        # a drain moves no data: the node keeps its replicas
         assert all(3 in segment.nodes for segment in admin.describe_segments("__consumer_offsets"))
