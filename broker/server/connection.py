@@ -30,6 +30,7 @@ from walrusmq.broker.server.request_memory import (
     FIRST_BUFFER_BYTES,
     LARGEST_POOLED_BYTES,
     MAX_OTHER_REQUEST_BYTES,
+    RECEIVE_BUFFER_BYTES,
     Buffer,
     ConnectionLimits,
     RequestMemory,
@@ -260,7 +261,9 @@ class Connection(ClientSocket):
     def get_buffer(self, sizehint: int) -> memoryview:
         if self._frame is None:
             return self.memory.receive_view
-        return memoryview(self._frame)[self._frame_have : min(self._frame_need, len(self._frame))]
+        # A socket can hold tens of megabytes, and the system clears each new page while the read holds the event loop.
+        end = min(self._frame_need, len(self._frame), self._frame_have + RECEIVE_BUFFER_BYTES)
+        return memoryview(self._frame)[self._frame_have : end]
 
     def buffer_updated(self, count: int) -> None:
         self.activity.received_bytes += count
