@@ -9,8 +9,7 @@
 - The controller's decisions: which nodes are dead (``controller``, ``liveness``, ``crashes``), and which may join
   and vote (``joins``).
 - Requests between nodes: ``peer_calls`` sends them, ``peer_handlers`` answers them, and ``relays`` routes them around
-  failed links. ``cluster_secret`` authenticates peers, ``node_tls`` makes TLS mandatory, and ``peer_names`` resolves
-  their addresses.
+  failed links. ``cluster_secret`` authenticates peers, and ``peer_names`` resolves their addresses.
 - ``node_status`` collects the nodes' status, and ``applied_everywhere`` waits until they have applied a change.
   ``disk_reports`` tell the balancer what the disks hold.
 - ``majority`` tells whether the whole cluster is stopping.

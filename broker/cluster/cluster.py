@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.cluster.cluster_secret import ClusterSecret
 from walrusmq.broker.cluster.errors import NoClusterYet
 from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster, wait_for_member
-from walrusmq.broker.cluster.node_tls import require_tls_if_common
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.metadata.commands import LostSegment
+from walrusmq.broker.metadata.own_protections import NODE_TLS
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks, ServingCallbacks
 from walrusmq.broker.on_demand import OnDemand
 from walrusmq.consensus.raft.errors import NotLeader
@@ -409,7 +409,7 @@ class Cluster:
 
     def _tighten_internal_port(self) -> None:
         self.cluster_secret.require_if_proven(self._drop_unproven)
-        require_tls_if_common(self._parts, self._drop_plaintext)
+        _require_tls_if_common(self._parts, self._drop_plaintext)
 
     def _drop_plaintext(self) -> None:
         if self._multi_node is not None:
@@ -437,3 +437,22 @@ class Cluster:
 def _log_failure(loading: asyncio.Task[MultiNode]) -> None:
     if not loading.cancelled() and (error := loading.exception()) is not None:
         logger.error("other nodes can't connect until this one is restarted: %s", error, exc_info=error)
+
+
+def _require_tls_if_common(parts: NodeParts, drop_plaintext: Callable[[], None]) -> None:
+    """On a node that has TLS by default, refuse nodes without it once each member's profile says that it has TLS.
+
+    The default depends on a node's version and listeners, and those change one node at a time. Only a node that has
+    registered knows all members.
+    """
+    settings = parts.settings
+    credentials = parts.encryption.between_nodes
+    is_stated = settings.security_inter_broker_protocol is not None or settings.allow_plaintext_nodes
+    if credentials is None or is_stated or parts.me.incarnation < 0:
+        return
+
+    profiles = [node.profile for node in parts.image.nodes.values()]
+    is_common = all(profile is not None and NODE_TLS in profile.protections for profile in profiles)
+    if is_common and credentials.allows_plaintext:
+        credentials.allows_plaintext = False
+        drop_plaintext()

@@ -7,7 +7,7 @@
 
 - ``claim`` finds the folder in which this cluster may write, and ``turns`` keeps clones out. ``health`` tells what
   fails, and ``availability`` whether the store is down. ``scans`` walks through the metadata's segments.
-- ``backlog`` tracks what isn't stored yet, and how long it has been ``waiting``. It has the new bytes of open segments
+- ``backlog`` tracks what isn't stored yet, and how long it has been waiting. It has the new bytes of open segments
   uploaded as ``tails``.
 - ``uploads`` stores segments, ``local_retention`` drops the nodes' replicas, and the ``sweeper`` deletes objects
   that its ``listings`` find unused. ``upload_takeover`` says when a node uploads in place of another. ``repairs``

@@ -6,6 +6,7 @@ holders can then upload it, and a restore finds it even without a new snapshot.
 """
 
 import logging
+from collections.abc import Sequence
 from itertools import chain
 from math import inf
 from operator import itemgetter
@@ -18,7 +19,6 @@ from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.object_store.tails import usable_tails
-from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.work.work_queue import WorkQueue
@@ -26,6 +26,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.changes import MetadataChange
+    from walrusmq.broker.metadata.tails import Tail
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.rewrites import Rewrites
@@ -323,3 +324,46 @@ def _written_position(partition: Partition) -> float:
 def _jitter_of(key: PartitionKey) -> float:
     """A number between 0 and 1 that is always the same for a partition."""
     return crc32(key[0] + key[1].to_bytes(4)) / 2**32
+
+
+class UploadLag:
+    """How long the records of one open segment have waited for the store, by periodic calls of `update`.
+
+    A record waits twice: for the upload of a tail, and then for a snapshot that names the tail. Times are monotonic
+    seconds, so a wrong clock delays nothing.
+    """
+
+    __slots__ = ("_asked_s", "_recorded_at", "_unnamed", "fresh_s", "segment_id")
+
+    def __init__(self, segment_id: int) -> None:
+        self.segment_id = segment_id
+        self.fresh_s: float | None = None
+        """When the oldest record that is in no tail was written."""
+        self._asked_s: float | None = None
+        """When the next tail was asked for. It will have all earlier records."""
+        self._recorded_at = 0
+        self._unnamed: list[tuple[int, float]] = []
+        """For each tail that no snapshot names yet: its index in the metadata log, and its oldest record's time."""
+
+    @property
+    def oldest_s(self) -> float | None:
+        """When the oldest record that a restore would lose was written."""
+        return self._unnamed[0][1] if self._unnamed else self.fresh_s
+
+    def asked(self, now_s: float) -> None:
+        if self._asked_s is None:
+            self._asked_s = now_s
+
+    def update(self, position: int, tails: Sequence[Tail], snapshot_index: int, since_s: float) -> None:
+        """The log is acknowledged up to ``position``. What is new in it was written at ``since_s`` or later."""
+        if tails and tails[-1].recorded_at > self._recorded_at:
+            self._recorded_at = tails[-1].recorded_at
+            self._unnamed.append((self._recorded_at, since_s if self.fresh_s is None else self.fresh_s))
+            self.fresh_s = self._asked_s
+            self._asked_s = None
+        if position <= (tails[-1].end_position if tails else 0):
+            self.fresh_s = self._asked_s = None
+        elif self.fresh_s is None:
+            self.fresh_s = since_s
+        while self._unnamed and self._unnamed[0][0] <= snapshot_index:
+            del self._unnamed[0]

@@ -2,7 +2,6 @@
 
 - ``pages`` answers each path. It passes some on to ``broker/record_browser/`` and ``broker/activity/``.
 - ``live_picture`` is what open pages show: the ``segment_map``, the lag of groups, and the ``live_findings``.
-  ``health`` waits out a failover before it raises an alarm.
 - ``page_commands`` writes the commands that a viewer can copy.
 - ``static/`` has the page itself. ``overview.js`` says which script does what.
 

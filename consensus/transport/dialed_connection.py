@@ -2,10 +2,12 @@
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cache, partial
+from math import inf
 from typing import Any
 
 from walrusmq.consensus.raft.types import Message
@@ -18,15 +20,18 @@ from walrusmq.consensus.transport.errors import (
     TooMuchOutstanding,
     TransportError,
 )
-from walrusmq.consensus.transport.exchange import Exchange
 from walrusmq.consensus.transport.framed_connection import FramedConnection
-from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES, read_response, request_frame, request_start
+from walrusmq.consensus.transport.framing import (
+    MAX_CORRELATION_ID,
+    REQUEST_HEADER_BYTES,
+    read_response,
+    request_frame,
+    request_start,
+)
 from walrusmq.consensus.transport.hello import DialerHello, Peer
 from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
-from walrusmq.consensus.transport.outbox import Outbox
 from walrusmq.consensus.transport.raft_messages import message_bytes, to_wire
-from walrusmq.consensus.transport.transfer_watch import TransferWatch
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import (
@@ -54,6 +59,9 @@ BATCH_START_BYTES = REQUEST_HEADER_BYTES + 8
 """The bytes before the first message of a batch."""
 FULL_PACKET_BYTES = 9000
 """A ping of this size fills a packet even with jumbo frames, so it doesn't pass a link with a wrong MTU."""
+
+MIN_BACKLOG_BYTES = 1 << 13
+"""Less than this may just be on its way. Its arrival proves nothing, since a frozen peer's kernel still takes bytes."""
 
 
 class Kind(StrEnum):
@@ -400,3 +408,107 @@ def _stream_codecs(version: int) -> tuple[Codec[Any], Codec[Any]]:
 
 def _because(error: Exception | None) -> str:
     return "" if error is None else f": {in_words(error)}"
+
+
+class Exchange[T]:
+    """Gives out correlation ids, and matches responses to requests, since responses come in any order."""
+
+    __slots__ = ("_last_id", "_most", "_waiting")
+
+    def __init__(self, maximum: int, last_id: int = 0) -> None:
+        """``maximum`` requests may be unanswered. Ids continue after ``last_id``."""
+        self._most = maximum
+        self._last_id = last_id
+        self._waiting: dict[int, T] = {}
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def begin(self, waiter: T) -> int:
+        """The correlation id for a new request. Raises TooMuchOutstanding."""
+        if len(self._waiting) >= self._most:
+            raise TooMuchOutstanding(f"{self._most} requests are unanswered")
+        correlation_id = self._last_id
+        while True:
+            correlation_id = correlation_id % MAX_CORRELATION_ID + 1
+            if correlation_id not in self._waiting:
+                break
+        self._last_id = correlation_id
+        self._waiting[correlation_id] = waiter
+        return correlation_id
+
+    def pop_request(self, correlation_id: int) -> T:
+        """Find the request for a response. Raises MalformedMessage if there is none."""
+        if correlation_id not in self._waiting:
+            raise MalformedMessage(f"an answer to request {correlation_id}, which isn't outstanding")
+        return self._waiting.pop(correlation_id)
+
+    def end(self) -> list[T]:
+        """Take all unanswered requests, because no more responses will arrive."""
+        waiting = list(self._waiting.values())
+        self._waiting.clear()
+        return waiting
+
+
+class Outbox[T]:
+    """The Raft messages that wait for a connection. The caller drops what doesn't fit, since Raft resends."""
+
+    __slots__ = ("_max_bytes", "_max_messages", "_messages", "size_bytes")
+
+    def __init__(self, max_messages: int, max_bytes: int) -> None:
+        self._max_messages = max_messages
+        self._max_bytes = max_bytes
+        self._messages: deque[tuple[T, int]] = deque()
+        self.size_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._messages)
+
+    def put(self, message: T, size_bytes: int) -> bool:
+        """Add a message of about this size. Returns False if it doesn't fit."""
+        if len(self._messages) >= self._max_messages or self.size_bytes + size_bytes > self._max_bytes:
+            return False
+        self._messages.append((message, size_bytes))
+        self.size_bytes += size_bytes
+        return True
+
+    def pop_batch(self, max_bytes: int) -> list[T]:
+        """Take the oldest messages up to ``max_bytes``, but at least one."""
+        taken: list[T] = []
+        room_bytes = max_bytes
+        while self._messages and (not taken or self._messages[0][1] <= room_bytes):
+            message, size_bytes = self._messages.popleft()
+            taken.append(message)
+            room_bytes -= size_bytes
+            self.size_bytes -= size_bytes
+        return taken
+
+
+class TransferWatch:
+    """Tells a full link from a dead one: its byte counts show that it works off a backlog. Requests then wait."""
+
+    __slots__ = ("_delivered_bytes", "_received_bytes", "_written_bytes", "advanced_ms")
+
+    def __init__(self) -> None:
+        self.advanced_ms = -inf
+        """When a backlog last advanced."""
+        self._written_bytes = 0
+        self._delivered_bytes = 0
+        self._received_bytes = 0
+
+    def check(
+        self, now_ms: float, *, written_bytes: int, undelivered_bytes: int, received_bytes: int, is_mid_frame: bool
+    ) -> bool:
+        """Returns whether a backlog has advanced since the last check, and isn't finished."""
+        delivered_bytes = written_bytes - undelivered_bytes
+        has_backlog = self._written_bytes - delivered_bytes >= MIN_BACKLOG_BYTES
+        is_sending = has_backlog and delivered_bytes > self._delivered_bytes
+        is_receiving = is_mid_frame and received_bytes > self._received_bytes
+
+        self._written_bytes = written_bytes
+        self._delivered_bytes = delivered_bytes
+        self._received_bytes = received_bytes
+
+        if is_sending or is_receiving:
+            self.advanced_ms = now_ms
+        return is_sending or is_receiving

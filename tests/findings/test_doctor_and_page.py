@@ -20,7 +20,7 @@ from walrusmq import Acl, Admin, Consumer, Producer
 from walrusmq.broker.activity import own_activity
 from walrusmq.broker.metadata.commands import MarkAutomatic
 from walrusmq.broker.monitoring import clients
-from walrusmq.broker.overview import health, live_findings, live_picture
+from walrusmq.broker.overview import live_findings, live_picture
 from walrusmq.certificates import make_certificates
 from walrusmq.cli.doctor.command import diagnose
 from walrusmq.client.network.servers import Servers
@@ -43,7 +43,7 @@ def quick_page(monkeypatch):
     monkeypatch.setattr(live_picture, "TICK_S", 0.05)
     monkeypatch.setattr(live_findings, "DESCRIBE_S", 0.05)
     monkeypatch.setattr(live_findings, "APPLICATIONS_WAIT_S", 60)
-    monkeypatch.setattr(health, "FAILOVER_S", 0.1)
+    monkeypatch.setattr(live_findings, "FAILOVER_S", 0.1)
 
 
 def joining(node):

@@ -13,12 +13,12 @@ from walrusmq.broker.metadata.commands import DeleteTopic, SetHolders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.object_store import uploads
 from walrusmq.broker.object_store.availability import Availability
+from walrusmq.broker.object_store.backlog import UploadLag
 from walrusmq.broker.object_store.bucket import PartFeed, Rejected, StoreError, UnreadableCopy
 from walrusmq.broker.object_store.health import Health
 from walrusmq.broker.object_store.lineage import MAX_ORIGINS, Description, Origin, StalePartition
 from walrusmq.broker.object_store.stale_partitions import PreviousSnapshot, last_stored_ms
 from walrusmq.broker.object_store.upload_takeover import Rank, UploadTakeover
-from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 

@@ -7,7 +7,7 @@ from support.metadata.made_up_images import image_with
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
-from walrusmq.broker.overview.health import FAILOVER_S, Health
+from walrusmq.broker.overview.live_findings import FAILOVER_S, Health
 from walrusmq.broker.placement.survey import Survey
 from walrusmq.broker.security.authorizer import UNRESTRICTED
 from walrusmq.broker.settings import Settings

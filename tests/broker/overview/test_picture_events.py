@@ -34,7 +34,7 @@ class Page(Reporters):
         self.outlooks = {}
         self.check_s = 0
         monkeypatch.setattr(live_findings, "Diagnosis", lambda *_: self)
-        monkeypatch.setattr("walrusmq.broker.overview.health.about_cluster", lambda _: self.of_cluster)
+        monkeypatch.setattr("walrusmq.broker.overview.live_findings.about_cluster", lambda _: self.of_cluster)
 
         self.node.access_of = lambda *_: self.viewer
         self.node.cluster.describe_nodes = self._describe_nodes

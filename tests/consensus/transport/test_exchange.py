@@ -2,8 +2,8 @@
 
 import pytest
 
+from walrusmq.consensus.transport.dialed_connection import Exchange
 from walrusmq.consensus.transport.errors import TooMuchOutstanding
-from walrusmq.consensus.transport.exchange import Exchange
 from walrusmq.consensus.transport.framing import MAX_CORRELATION_ID
 from walrusmq.protocol.errors import MalformedMessage
 

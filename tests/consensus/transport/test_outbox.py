@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.consensus.transport.outbox import Outbox
+from walrusmq.consensus.transport.dialed_connection import Outbox
 
 
 def test_messages_are_taken_in_order_up_to_the_size_limit() -> None:

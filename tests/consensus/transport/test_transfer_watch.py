@@ -2,7 +2,7 @@
 
 import pytest
 
-from walrusmq.consensus.transport.transfer_watch import MIN_BACKLOG_BYTES, TransferWatch
+from walrusmq.consensus.transport.dialed_connection import MIN_BACKLOG_BYTES, TransferWatch
 
 WRITTEN = MIN_BACKLOG_BYTES + 100
 
