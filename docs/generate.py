@@ -7,6 +7,7 @@ import inspect
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import takewhile
 from pathlib import Path
 
 import click
@@ -36,6 +37,17 @@ OBVIOUS_VALUES = re.compile(
     r"true or false|(any|some) text|a (file|folder|whole number|region's name)|at least [01]|([01]|-2147483647) or more"
     r"|(NAME://)?host:port.*"
 )
+#: What the metrics page says once, for all metrics of a kind.
+USUAL_VALUES = re.compile(r": 1 or 0| \(1 or 0\)| The value is always 1\.")
+#: The flags that the commands page explains once. A command's usage line names those that it has.
+USUAL_FLAGS = {
+    ("`-y, --yes`", "Don't ask for confirmation."): "[--yes]",
+    ("`--config FILE`", "A TOML file, or Kafka's server.properties."): "[--config FILE]",
+}
+#: A command refers to an earlier one of its group if it has all of that one's flags, and they are at least so many.
+MIN_REPEATED_FLAGS = 2
+
+type Flags = list[tuple[str, str]]
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -85,7 +97,8 @@ def meaning(text: str, setting: Setting | TopicConfig) -> str:
     """What a setting does, followed by its allowed values unless those are obvious or the text names them."""
     allowed = re.sub(r"^a whole number (from|of) ", "", setting.type.allowed)
     allowed = re.sub(r" to 2147483647\b", " or more", allowed)
-    return text if OBVIOUS_VALUES.fullmatch(allowed) else f"{text} Allowed: {allowed}."
+    is_named = all(f"{value}:" in text for value in re.split(r", | or ", allowed))
+    return text if is_named or OBVIOUS_VALUES.fullmatch(allowed) else f"{text} Allowed: {allowed}."
 
 
 def topic_configs() -> str:
@@ -156,11 +169,15 @@ def group_bounds() -> str:
 
 
 def metrics(of: Iterable[Metric] = CATALOGUE) -> str:
-    """Each metric of a node."""
-    return table(
-        ("metric", "kind", "labels", "meaning"),
-        ((f"`{each.name}`", each.kind.value, ", ".join(each.labels), each.help) for each in of),
-    )
+    """Each metric of a node, with its labels. Its kind is left out where the name tells it."""
+
+    def row(metric: Metric) -> tuple[str, str]:
+        labels = f"{{{','.join(metric.labels)}}}" if metric.labels else ""
+        usual_kind = "counter" if metric.name.endswith("_total") else "gauge"
+        kind = "" if metric.kind.value == usual_kind else f" ({metric.kind.value})"
+        return f"`{metric.name}{labels}`{kind}", USUAL_VALUES.sub("", metric.help)
+
+    return table(("metric", "meaning"), map(row, of))
 
 
 def kafka_metrics() -> str:
@@ -172,15 +189,41 @@ def commands() -> str:
     """Each command with its flags. The flags that many commands share are listed once."""
     root = click.Context(cli.commands, info_name=cli.PROGRAM)
     every = {context.command_path: context for context in subcommands(root)}
+    leaves = {path: context for path, context in every.items() if not isinstance(context.command, click.Group)}
     connection = [row for row in flags(every["walrusmq topics list"]) if row in flags(every["walrusmq put"])]
-    registry = [row for row in flags(every["walrusmq schemas list"]) if row[0].startswith("`--registry-")]
-    shared = {"connection flags": connection, "registry flags": registry}
+    registry = flags(every["walrusmq schemas list"])
+    own = {path: [row for row in flags(context) if row not in connection + registry] for path, context in every.items()}
+    own["walrusmq copy"] = without_logins(own["walrusmq copy"], connection + registry)
+
+    def lacking(rows: Flags) -> list[str]:
+        return [path for path, context in leaves.items() if rows[-1] not in flags(context)]
+
+    def listed(paths: Iterable[str]) -> str:
+        return ", ".join(f"`{path.partition(' ')[2]}`" for path in paths)
 
     summary = ((f"[`{name}`](#walrusmq-{name})", entry.meaning) for name, entry in cli.COMMANDS.items())
-    parts = [table(("command", "purpose"), summary)]
-    for title, rows in shared.items():
-        parts += [f"## {title.capitalize()}\n", table(("flag", "meaning"), rows)]
-    return "\n".join([*parts, *(part for context in every.values() for part in command_parts(context, shared))])
+    parts = [
+        table(("command", "purpose"), summary),
+        "## Connection flags\n",
+        f"All commands take these, except {listed(lacking(connection))}.\n",
+        table(("flag", "meaning"), connection),
+        "## Registry flags\n",
+        f"These commands take them: {listed(path for path in leaves if path not in lacking(registry))}.\n",
+        table(("flag", "meaning"), registry),
+        "A command that lists `--schema-registry` among its own flags has another default for it.\n",
+    ]
+    return "\n".join([*parts, *(part for context in every.values() for part in command_parts(context, own))])
+
+
+def without_logins(rows: Flags, shared: Flags) -> Flags:
+    """The flags of `copy`, where one row stands for each side's forms of the shared flags."""
+    logins = [names.removeprefix("`--") for names, _ in shared if not names.startswith(("`-b,", "`--schema-registry"))]
+    for side, cluster in ("from", "source"), ("to", "target"):
+        forms = [row for row in rows if row[0].removeprefix(f"`--{side}-") in logins]
+        names = ", ".join(f"`{form.strip('`').split()[0]}`" for form, _ in forms)
+        text = f"The [connection](#connection-flags) and [registry flags](#registry-flags) for the {cluster}."
+        rows = [(names, text) if row == forms[0] else row for row in rows if row not in forms[1:]]
+    return rows
 
 
 def subcommands(parent: click.Context) -> Iterator[click.Context]:
@@ -194,31 +237,51 @@ def subcommands(parent: click.Context) -> Iterator[click.Context]:
                 yield from subcommands(context)
 
 
-def command_parts(context: click.Context, shared: dict[str, list[tuple[str, str]]]) -> Iterator[str]:
+def command_parts(context: click.Context, own: dict[str, Flags]) -> Iterator[str]:
     """The paragraphs about one command: its heading, description, usage, flags and examples."""
     command, path = context.command, context.command_path
     yield f"{'#' * len(path.split())} {path}\n"
-    yield help_as_markdown(command.help) + "\n"
+    purpose, _, rest = help_as_markdown(command.help).partition("\n\n")
     if not isinstance(command, click.Group):
-        yield f"Usage: `{' '.join([path, *command.collect_usage_pieces(context)])}`\n"
-    rows = flags(context)
-    accepted = [title for title, common in shared.items() if set(common) <= set(rows)]
-    rows = [row for row in rows if not any(row in shared[title] for title in accepted)]
-    if accepted:
-        links = (f"the [{title}](#{title.replace(' ', '-')})" for title in accepted)
-        yield f"It accepts {' and '.join(links)}.\n"
+        yield f"{purpose}\n"
+    if rest:
+        yield f"{rest}\n"
+    if isinstance(command, click.Group):
+        return
+
+    usual = [USUAL_FLAGS[row] for row in own[path] if row in USUAL_FLAGS]
+    if usage := [*usual, *(piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]")]:
+        yield f"Usage: `{' '.join([path, *usage])}`\n"
     if isinstance(command, SettingsCommand):
-        yield "It accepts each [setting](settings.md) `x.y.z` as the flag `--x-y-z`.\n"
+        yield "It accepts each [setting](settings.md) as a flag.\n"
     else:
         for text in filter(None, (command.epilog, getattr(command, "details", ""))):
             yield help_as_markdown(text) + "\n"
+
+    rows = [row for row in own[path] if row not in USUAL_FLAGS]
+    if model := model_of(path, own):
+        rows = [row for row in rows if row not in own[model]]
+        link = f"[`{model.partition(' ')[2]}`](#{model.replace(' ', '-')})"
+        yield f"It takes the flags of {link}{', and these:' if rows else '.'}\n"
     if rows:
         yield table(("flag", "meaning"), rows)
     if examples := getattr(command, "examples", ""):
         yield f"```text\n{inspect.cleandoc(examples)}\n```\n"
 
 
-def flags(context: click.Context) -> list[tuple[str, str]]:
+def model_of(path: str, own: dict[str, Flags]) -> str | None:
+    """The nearest earlier command of the same group whose flags this one has too."""
+    group = path.rpartition(" ")[0]
+    if group == cli.PROGRAM:
+        return None
+
+    for other in reversed(list(takewhile(path.__ne__, own))):
+        if other.startswith(f"{group} ") and len(own[other]) >= MIN_REPEATED_FLAGS and {*own[other]} <= {*own[path]}:
+            return other
+    return None
+
+
+def flags(context: click.Context) -> Flags:
     """The table rows for a command's visible flags, except for settings, and the flags that the page explains once."""
     options = (each for each in context.command.params if isinstance(each, click.Option))
     records = (each.get_help_record(context) for each in options if not isinstance(each, SettingOption))
@@ -233,7 +296,8 @@ def help_as_markdown(text: str) -> str:
         code, flag, special = match.groups()
         return code or (f"`{flag}`" if flag else f"\\{special}")
 
-    text = re.sub(r"\[(\d+)<=x<=(\d+)\]", r"Allowed: \1 to \2.", inspect.cleandoc(text))
+    text = re.sub(r" +\[(x>=[01]|0<=x<=9223372036854775807)\]", "", inspect.cleandoc(text))
+    text = re.sub(r"\[(\d+)<=x<=(\d+)\]", r"Allowed: \1 to \2.", text)
     text = re.sub(r"\[x>=(\d+)\]", r"Allowed: \1 or more.", text)
     text = re.sub(r"\x08\n((?:.+\n?)+)", lambda block: f"```text\n{block[1].rstrip()}\n```\n", text)  # click's verbatim
     return re.sub(r"(```[^`]+```|`[^`]+`)|(--[a-z][\w-]*)|([*<\\])", convert, text)
