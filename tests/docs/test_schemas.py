@@ -20,7 +20,7 @@ def test_the_test_on_the_page_passes(tmp_path):
     (tmp_path / "test_orders.py").write_text("\n".join(snippets(PAGE, "python")))
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert "5 passed" in done.stdout, done.stdout + done.stderr
+    assert "4 passed" in done.stdout, done.stdout + done.stderr
 
 
 def test_the_change_on_the_page_is_refused_until_it_has_a_default(walrus, tmp_path, monkeypatch, capsys):

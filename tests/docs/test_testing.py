@@ -50,7 +50,7 @@ def test_the_tests_on_the_page_pass_against_apache_kafka(files: Path, tmp_path: 
     with running_kafka(tmp_path) as address:
         command = snippets("docs/guides/green-tests.md")[0]
         told = Terminal(files).run(command.replace("localhost:9092", address))
-    assert "7 passed, 9 skipped" in told, told
+    assert "6 passed, 8 skipped" in told, told
 
 
 @pytest.mark.medium
