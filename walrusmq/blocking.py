@@ -29,7 +29,7 @@ from types import TracebackType
 from typing import Any, Concatenate, Protocol, Self
 
 from walrusmq import client
-from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
+from walrusmq.client.consumer.group.membership import Partitions, inside_a_listener
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes

@@ -145,4 +145,4 @@ def is_caught(edit):
 
 
 def test_the_seeds_catch_a_producer_that_reorders_its_retries(process):  # noqa: F811
-    assert process.submit(is_caught, Edit("client.producer.pipeline:_go_back", "appendleft", "append")).result()
+    assert process.submit(is_caught, Edit("client.producer.batch:_go_back", "appendleft", "append")).result()

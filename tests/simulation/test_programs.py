@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(0)]
 
 DISPATCHER = "client.consumer.dispatcher:Dispatcher"
 CLOCK = "client.network.client_clock:ClientClock"
-STALLS = "client.consumer.stalls:StallWatch"
+STALLS = "client.consumer.progress:StallWatch"
 WINDOW = "client.consumer.window:Window"
 MISTAKES = {
     "a pause doesn't hold the window": (

@@ -1,4 +1,4 @@
-"""How a call of ``process`` stops and waits for its handlers, in a `Consumer` and a `ShareConsumer` alike.
+"""How a call of ``process`` or a program's own loop stops, in a `Consumer` and a `ShareConsumer` alike.
 
 After a stop, the handlers may finish until the stop timeout. An error or a cancellation cancels them at once, unless
 they run in threads. Those can't be cancelled, so they are waited for, and their work counts.
@@ -15,7 +15,6 @@ from typing import Any, Protocol
 
 from walrusmq.client.errors import Unreadable
 from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
-from walrusmq.client.loop_stops import LoopStops
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import is_frozen
 from walrusmq.runtime.timing import clocks
@@ -37,6 +36,8 @@ IN_HANDLER: ContextVar[object] = ContextVar("in a handler", default=None)
 """The `ProcessCall` whose handler is calling."""
 
 log = logging.getLogger("walrusmq.client")
+
+type IsStopped = Callable[[], bool]
 
 
 class Fetching(Protocol):
@@ -372,3 +373,47 @@ async def _warn_of_standstills() -> None:
                 late_s,
             )
             await asyncio.sleep(NEXT_WARNING_S)
+
+
+def never_stopped() -> bool:
+    """For a read that no stop ends."""
+    return False
+
+
+class LoopStops:
+    """A stop ends all running loops. If it ends neither a loop nor ``process``, it ends the next loop."""
+
+    def __init__(self) -> None:
+        self.is_due = False
+        """Whether the last stop hasn't ended anything yet."""
+        self._count = 0
+        self._warned_at_count = 0
+
+    def add(self) -> None:
+        """Count a stop."""
+        self._count += 1
+        self.is_due = True
+
+    def watch(self) -> IsStopped:
+        """Call this when a loop begins. The loop must end once the result returns True."""
+        earlier_count = self._count - self.is_due
+        if self.is_due:
+            log.warning("this loop ends at once, because stop_processing() was called before it began")
+
+        def is_stopped() -> bool:
+            if self._count == earlier_count:
+                return False
+
+            self.is_due = False
+            return True
+
+        return is_stopped
+
+    def warn_of_ignoring(self, read: str) -> None:
+        """Say once for each due stop that this way to read goes on."""
+        if self.is_due and self._warned_at_count != self._count:
+            self._warned_at_count = self._count
+            log.warning(
+                "stop_processing() doesn't end %s: it ends process(), and loops over the consumer or its batches()",
+                read,
+            )

@@ -22,8 +22,7 @@ from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, R
 from walrusmq.testing.process.unpatched import InThread
 from walrusmq.testing.project import PROJECT
 from walrusmq.testing.results import Group, Member, with_ssl_context
-from walrusmq.testing.strict.delays import Choice, Delay, in_order
-from walrusmq.testing.strict.sources import StrictnessSources
+from walrusmq.testing.strict.delays import Choice, Delay, StrictnessSources, in_order
 from walrusmq.testing.values import Schema, encode_for_send, load_serializer
 from walrusmq.testing.waits import HOLD_S, Waits, advising
 

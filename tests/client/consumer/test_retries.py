@@ -7,9 +7,8 @@ from itertools import count
 import pytest
 
 from walrusmq.client import Record, TopicPartition
-from walrusmq.client.consumer.attempts import Attempts, Outcome
+from walrusmq.client.consumer.attempts import Attempts, Outcome, Retries
 from walrusmq.client.consumer.positions import USER, Position
-from walrusmq.client.consumer.retries import Retries
 from walrusmq.client.consumer.window import Item
 from walrusmq.client.failures.policy import Policy
 from walrusmq.runtime.timing import clocks

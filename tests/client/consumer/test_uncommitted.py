@@ -2,7 +2,7 @@
 
 from itertools import combinations, product
 
-from walrusmq.client.consumer.uncommitted import Uncommitted
+from walrusmq.client.consumer.positions import Uncommitted
 
 OFFSETS = range(7)
 STATES = [

@@ -9,9 +9,9 @@ from support.external.broker_script import HOST, hang_up
 from support.external.scripted_cluster import ADDRESS, ScriptedCluster
 
 from walrusmq.client import BrokerError, Closed, ConnectError, Timeout
+from walrusmq.client.network.addresses import MAX_ADDRESSES, FailedPaths
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import SHARING, TRANSACTION, Cluster, bounded
-from walrusmq.client.network.failed_paths import MAX_ADDRESSES, FailedPaths
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import Coordinator, FindCoordinatorResponse
 from walrusmq.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse

@@ -7,7 +7,7 @@ import pytest
 from support.waiting import PATIENCE_S, eventually
 
 from walrusmq.client.handlers import NoThread
-from walrusmq.client.threads.handler_threads import HandlerThreads
+from walrusmq.client.threads.user_threads import HandlerThreads
 
 
 def made_by(caller, count, monkeypatch, *, is_late=True):

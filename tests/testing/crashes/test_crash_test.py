@@ -15,8 +15,7 @@ from support.waiting import eventually
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing import Cluster
 from walrusmq.testing.at_least_once.fixes import early_commit_fix, library_of
-from walrusmq.testing.crashes.crash_test import CrashTest
-from walrusmq.testing.crashes.random_schedule import Schedule, find_delay_s
+from walrusmq.testing.crashes.crash_test import CrashTest, Schedule, find_delay_s
 from walrusmq.testing.crashes.status import SIGNAL_NAMES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]

@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
+from walrusmq.testing.crashes.crash_test import Schedule, find_delay_s
 from walrusmq.testing.crashes.inputs import MIN_BACKLOG, Inputs, whole_batches
-from walrusmq.testing.crashes.random_schedule import Schedule, find_delay_s
 from walrusmq.testing.crashes.status import Position
 
 

@@ -16,10 +16,9 @@ from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.gathering import BatchLimits, Gatherer
-from walrusmq.client.consumer.group.callbacks import Listener, Listeners
 from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
-from walrusmq.client.consumer.group.membership import Group, GroupSettings
+from walrusmq.client.consumer.group.membership import Group, GroupSettings, Listener, Listeners
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.positions import USER, Position
@@ -36,7 +35,6 @@ from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
 )
-from walrusmq.client.loop_stops import IsStopped
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
@@ -44,7 +42,7 @@ from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
-from walrusmq.client.process_calls import ProcessCalls
+from walrusmq.client.process_calls import IsStopped, ProcessCalls
 from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.client.tracing import Tracer, for_client
 

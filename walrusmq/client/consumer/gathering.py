@@ -12,8 +12,8 @@ from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import Unreadable, check_positive
-from walrusmq.client.loop_stops import IsStopped
 from walrusmq.client.network.client_clock import TURN_S, client_clock
+from walrusmq.client.process_calls import IsStopped
 from walrusmq.client.records import Record, payload_bytes
 from walrusmq.runtime.timing import clocks
 

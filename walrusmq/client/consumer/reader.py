@@ -16,17 +16,14 @@ from operator import attrgetter
 
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import GROUP, USER, Position
-from walrusmq.client.consumer.progress import HandedRecords
-from walrusmq.client.consumer.stalls import StallWatch
-from walrusmq.client.consumer.subscription import Subscription
-from walrusmq.client.consumer.topic_watch import TopicWatch
+from walrusmq.client.consumer.progress import HandedRecords, StallWatch
+from walrusmq.client.consumer.subscription import Subscription, TopicWatch
 from walrusmq.client.decoding import MAX_RUN, MIN_RUN
 from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.handlers import (
     FIRST_WARNING_S,
 )
-from walrusmq.client.loop_stops import IsStopped, never_stopped
 from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import TURN_S, client_clock
@@ -34,6 +31,7 @@ from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
+from walrusmq.client.process_calls import IsStopped, never_stopped
 from walrusmq.client.records import RECORD_OBJECTS_BYTES, Record, memory_bytes
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted

@@ -1,7 +1,8 @@
-"""Parses ``bootstrap_servers``, in the many ways in which people and tools write broker addresses. No I/O."""
+"""Brokers' addresses: the many ways to write ``bootstrap_servers``, and which address to try first. No I/O."""
 
 import re
 from collections.abc import Iterable, Mapping
+from itertools import count
 from typing import NamedTuple
 
 from walrusmq.runtime.network.address import address_text
@@ -11,6 +12,10 @@ THIS_MACHINE = "127.0.0.1"
 PORTS = range(1, 1 << 16)
 _HOST = re.compile(r"[^\s/@;:=\[\]\"']+")
 _SECURE_WORDS = frozenset({"ssl", "tls", "kafkas", "https"})
+
+MAX_ADDRESSES = 1000
+"""The most failures that are remembered. A long-lived client may meet ever new addresses."""
+NEVER_FAILED = 0
 
 
 class Address(NamedTuple):
@@ -95,3 +100,24 @@ def _is_ipv6(text: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+class FailedPaths:
+    """Ranks addresses by their last failure. No address is ruled out, so if all fail, they take turns."""
+
+    def __init__(self) -> None:
+        self._ranks: dict[str, int] = {}
+        self._numbers = count(NEVER_FAILED + 1)
+
+    def add(self, address: str) -> None:
+        """Put an address behind all others."""
+        self._ranks.pop(address, None)
+        self._ranks[address] = next(self._numbers)
+
+        if len(self._ranks) > MAX_ADDRESSES:
+            oldest, *_ = self._ranks.copy()  # the registry's client adds addresses from several threads
+            self._ranks.pop(oldest, None)
+
+    def rank(self, address: str) -> int:
+        """A sort key. The address that has failed last has the highest."""
+        return self._ranks.get(address, NEVER_FAILED)

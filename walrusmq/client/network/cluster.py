@@ -20,11 +20,10 @@ from walrusmq.client.errors import (
     the_one,
 )
 from walrusmq.client.metadata import CREATION_TIMEOUT_S, NOBODY, Metadata, Node, Topic, can_name_a_topic
-from walrusmq.client.network.addresses import parse_addresses
+from walrusmq.client.network.addresses import FailedPaths, parse_addresses
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import MAX_THROTTLE_S, Connection
-from walrusmq.client.network.failed_paths import FailedPaths
 from walrusmq.client.network.login import Login, TokenProvider
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode

@@ -1,6 +1,6 @@
 """A producer's undelivered records: records in batches, batches in queues. No I/O and no clock.
 
-A partition's next batch grows while an earlier one is in flight. ``pipeline`` says when it needn't wait for the answer.
+A partition's next batch grows while an earlier one is in flight. ``batch`` says when it needn't wait for the answer.
 
 The `Producer` adds records, and the `Sender` removes batches. To *place* a record is to choose its partition, which has
 to wait until the topic's metadata is known. An *identity* is an idempotent producer's id and epoch.

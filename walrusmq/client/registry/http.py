@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 from walrusmq.client.errors import ClientError, check_positive
-from walrusmq.client.network.failed_paths import FailedPaths
+from walrusmq.client.network.addresses import FailedPaths
 from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.network.dialing import dial_blocking, most_telling
 from walrusmq.runtime.network.resolver import resolve_blocking

@@ -8,7 +8,7 @@
   ``renames`` finds the fields that may have lost their old values.
 - ``encoder`` and ``decoder`` generate the code, with the help of ``generating``. Begin there.
 - ``binary`` reads and writes long numbers for that code. ``runs`` reads many items of an array at once. ``values``
-  checks unusual values, and ``unions`` chooses a branch, with the help of ``rounding``.
+  checks unusual values, and ``unions`` chooses a branch.
 - ``resolver`` decides how a reader's schema takes a writer's data.
 - ``logical`` converts dates, times, decimals and UUIDs.
 """

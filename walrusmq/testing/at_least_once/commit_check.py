@@ -5,11 +5,13 @@ nothing is committed while that is held back, the output is stored, the records 
 """
 
 import math
+import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.list_offsets import EARLIEST, LATEST
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
@@ -17,6 +19,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.timing import clocks
 from walrusmq.testing.arguments import check_seconds
+from walrusmq.testing.at_least_once.commits import Commit, Commits
 from walrusmq.testing.at_least_once.fixes import (
     COMMIT_WHOLE_BATCHES,
     START_AT_EARLIEST,
@@ -24,9 +27,10 @@ from walrusmq.testing.at_least_once.fixes import (
     early_commit_fix,
     library_of,
 )
-from walrusmq.testing.at_least_once.held_output import HeldOutput, Output
-from walrusmq.testing.at_least_once.late_output import LateOutput
+from walrusmq.testing.at_least_once.held_output import HeldOutput, Output, outputs_in
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
+from walrusmq.testing.faults.aims import api_name
+from walrusmq.testing.faults.injection import Handler
 from walrusmq.testing.results import Group
 from walrusmq.testing.state.readers import Readers
 
@@ -376,3 +380,38 @@ def _first_value(batches: bytes) -> str:
         return _value(next(record.value for batch in decode_batches(batches) for record in batch.records))
     except KafkaError, StopIteration:  # it is corrupt, or its codec isn't installed
         return f"a batch of {len(batches)} bytes"
+
+
+class LateOutput:
+    """A `Watcher` that notices output which a service writes after it has committed all its input.
+
+    Polling couldn't tell whether a commit or an output has come first.
+
+    Args:
+        group: The service's group.
+        uncommitted: The input records that it hasn't committed.
+        outputs: Its output so far. Only the same clients' records for the same topics count.
+    """
+
+    def __init__(self, group: str, uncommitted: list[Record], outputs: list[Output]) -> None:
+        self.first: Output | None = None
+        self._commits = Commits(group)
+        self._uncommitted = uncommitted
+        self._writers = {(output.client_id, output.topic) for output in outputs}
+        self._lock = threading.Lock()
+
+    def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
+        with self._lock:
+            for commit in self._commits.made_by(request, context):
+                self._uncommitted = [record for record in self._uncommitted if not _covers(commit, record)]
+
+            if api_name(request) == "Produce" and not self._uncommitted:
+                for output in outputs_in(request, context):
+                    if self.first is None and (output.client_id, output.topic) in self._writers:
+                        self.first = output
+
+        return serve(request, context)
+
+
+def _covers(commit: Commit, record: Record) -> bool:
+    return commit.topic == record.topic and commit.partition == record.partition and record.offset in commit.offsets

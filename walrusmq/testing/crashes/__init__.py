@@ -2,9 +2,8 @@
 
 In the test's process, which has the test's functions:
 
-- ``crash_test`` has the sequence of kills. Begin there.
+- ``crash_test`` has the sequence of kills, and chooses the random moments. Begin there.
 - ``inputs`` knows which inputs have results, and how many more keep the service busy.
-- ``random_schedule`` chooses the random moments.
 - ``options`` checks the arguments, ``failures`` words the verdicts, and ``progress`` logs the steps.
 
 In the brokers' process, where a request's handler can kill without delay:

@@ -7,6 +7,7 @@ blamed on the right kill.
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
+from random import Random
 from signal import Signals
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +18,6 @@ from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
 from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
 from walrusmq.testing.crashes.options import Options, input_number
 from walrusmq.testing.crashes.progress import report_pass, report_step
-from walrusmq.testing.crashes.random_schedule import Schedule, find_delay_s
 from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Status
 from walrusmq.testing.errors import Unreachable, shown
 from walrusmq.testing.process.handles import Handle
@@ -56,6 +56,10 @@ MAX_OUTPUT_TOPICS = 3
 """Up to this many output topics get their own kills."""
 MISTAKES_IN_RESULTS = (TypeError, NameError, AttributeError, Unreachable)
 """These errors of ``results`` end the test. Others may pass, as when the service hasn't created its table yet."""
+
+MIN_SPAN_S = 0.3
+MAX_EXTRA_SPAN_S = 1.0
+"""A service's cycle is longer than its pause between results, by the time that it takes to store them."""
 
 
 class CrashTest:
@@ -512,3 +516,22 @@ class CrashTest:
 def _is_plain(record: Mapping[str, Any]) -> bool:
     """A value that the test has encoded with a registry's schema begins with a zero."""
     return bool(record["value"][:1] != b"\0")
+
+
+class Schedule:
+    """Chooses each random moment as a *share*: a number from 0 to 1 that stands for a point in the service's cycle."""
+
+    def __init__(self, seed: int) -> None:
+        self._random = Random(seed)
+
+    def draw_shares(self, count: int) -> list[float]:
+        """One share from each of ``count`` equal parts, in random order, so that they can't all miss a long gap."""
+        shares = [(part + self._random.random()) / count for part in range(count)]
+        self._random.shuffle(shares)
+        return shares
+
+
+def find_delay_s(share: float, result_pause_s: float) -> float:
+    """How long after a result a kill comes, for a service that pauses this long between results."""
+    span_s = result_pause_s + min(result_pause_s, MAX_EXTRA_SPAN_S)
+    return share * max(span_s, MIN_SPAN_S)

@@ -1,6 +1,7 @@
 """The names of a strict broker's delays, which of them a broker has, and what code should do about each."""
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -142,3 +143,23 @@ def in_order(delays: Iterable[str]) -> list[str]:
     """The names of some delays, in the order of the manual."""
     wanted = set(delays)
     return [delay.value for delay in Delay if delay in wanted]
+
+
+NO_MARK = Choice()
+
+
+@dataclass(slots=True)
+class StrictnessSources:
+    """Decides whether a broker is strict. The first that says something wins: its arguments, the mark, the project."""
+
+    arguments: Choice
+    project: Choice
+    """As it was when the broker was created."""
+    are_arguments_options: bool = False
+    """A broker that all tests share has pytest's options as its arguments. A test's mark wins over those."""
+
+    def delays(self, mark: Choice = NO_MARK) -> frozenset[Delay]:
+        """The delays during a test with this mark."""
+        if self.are_arguments_options:
+            return chosen_delays(mark, self.arguments, self.project)
+        return chosen_delays(self.arguments, mark, self.project)

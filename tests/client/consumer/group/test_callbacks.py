@@ -2,7 +2,7 @@
 
 import asyncio
 
-from walrusmq.client.consumer.group.callbacks import Listeners
+from walrusmq.client.consumer.group.membership import Listeners
 
 
 async def test_a_task_belongs_to_the_listener_that_started_it_only_until_that_returns():

@@ -7,17 +7,18 @@ heartbeats do everything (see ``consumer_protocol``). A *listener* is one of the
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.committer import Checkpoint, Committer, may_pass
-from walrusmq.client.consumer.group.callbacks import Listener, Listeners, Partitions
 from walrusmq.client.consumer.group.classic_protocol import NO_GENERATION, Membership
 from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reconciliation
 from walrusmq.client.consumer.positions import GROUP
+from walrusmq.client.consumer.progress import current_holder
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
-from walrusmq.client.metadata import CREATION_TIMEOUT_S
+from walrusmq.client.metadata import CREATION_TIMEOUT_S, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import NOT_THE_COORDINATOR, Cluster
@@ -55,6 +56,12 @@ NO_NEW_PROTOCOL = frozenset({ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_N
 
 log = logging.getLogger("walrusmq.client")
 
+type Partitions = frozenset[TopicPartition]
+type Listener = Callable[[Partitions], Awaitable[None] | None]
+"""A rebalance callback. It gets the partitions, and may await anything."""
+
+_INSIDE = ContextVar("inside a listener", default=False)
+
 
 class GroupSettings(NamedTuple):
     """The consumer's arguments for its group. ``assignor`` names a server-side assignor, for the new protocol."""
@@ -72,7 +79,7 @@ class Group:
 
     Two tasks run concurrently. One joins, and rejoins when necessary. The other sends heartbeats, even while the first
     waits for a slow handler or listener. So the consumer stays in the group whatever the user's code awaits, unless
-    ``stalls`` finds it stuck. It then *steps out* of the group until the program reads again.
+    its `StallWatch` finds it stuck. It then *steps out* of the group until the program reads again.
     """
 
     def __init__(
@@ -623,3 +630,52 @@ class Group:
         )
         if generation == member.generation and not member.is_joining and not member.is_settled(response.error_code):
             self._join_again()
+
+
+class Listeners:
+    """The user's ``on_assigned``, ``on_revoked`` and ``on_lost``. Each call is limited to the rebalance timeout."""
+
+    def __init__(
+        self, on_assigned: Listener | None, on_revoked: Listener | None, on_lost: Listener | None, timeout_s: float
+    ) -> None:
+        self.on_assigned = on_assigned
+        self.on_revoked = on_revoked
+        self.on_lost = on_lost or on_revoked
+        self.task: asyncio.Task[object] | None = None
+        """The task that is in a listener now."""
+        self._timeout_s = timeout_s
+
+    async def call(self, listener: Listener | None, partitions: Partitions) -> None:
+        """Call one of the listeners, if the user has given it."""
+        if listener is None:
+            return
+
+        self.task = asyncio.current_task()
+        limit = asyncio.timeout(self._timeout_s)
+        outside = _INSIDE.set(True)
+        try:
+            async with limit:
+                if (waiting := listener(partitions)) is not None:
+                    await waiting
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            log.warning("a listener took longer than rebalance_timeout_ms, and the consumer goes on without it")
+        finally:
+            self.task = None
+            _INSIDE.reset(outside)
+
+    @property
+    def is_calling(self) -> bool:
+        """Whether the caller is a running listener, or a task or thread that it has started."""
+        return self.task is not None and _INSIDE.get()
+
+    def refuse_inside(self) -> None:
+        """Raise if a listener is calling. Reading or closing there would wait for that listener to return."""
+        if self.task is not None and self.task is current_holder():
+            raise inside_a_listener()
+
+
+def inside_a_listener() -> ClientError:
+    """The error for a call that a listener can't make."""
+    return ClientError("a listener can't read records or close its consumer: set a flag, and let your loop do that")
