@@ -304,31 +304,51 @@ class _Reading(Function):
 
     def _stored(self, kind: str, writer: Type) -> str:
         """Read a value that has no parts."""
+        if kind == "null":
+            return "None"
+
         value = self.fresh("value")
         match kind:
-            case "null":
-                return "None"
             case "boolean":
-                self.line(f"if ({value} := data[at]) > 1: raise no_boolean({value})")
-                self.line(f"{value} = {value} == 1; at += 1")
+                self._boolean(value)
             case "int" | "long":
-                limit = 2 ** (INTEGER_BITS[kind] - 1)
-                self.line(f"if ({value} := NUMBERS[data[at]]) is not None: at += 1")
-                with self.block("else:"):
-                    self.line(f"{value}, at = read_number(data, at)")
-                    self.line(f"if not {-limit} <= {value} < {limit}: raise out_of_range({value}, {kind!r})")
+                self._integer(value, kind)
             case "float" | "double":
-                self.line(f"{value}, = unpack_{kind}(data, at); at += {binary.FLOATS[kind].size}")
-            case "string" | "bytes":
-                self.line("if (end := at + SPANS[data[at]]) > size: at, end = read_span(data, at)")
-                self.line(f"{value} = data[at + 1 : end]{'.decode()' if kind == 'string' else ''}; at = end")
+                self._float(value, kind)
+            case "string":
+                self._span(value, ".decode()")
+            case "bytes":
+                self._span(value)
             case "fixed":
-                self.line(f"if (end := at + {self.name(writer.size)}) > size: raise Mismatch(ENDS_EARLY)")
-                self.line(f"{value} = data[at:end]; at = end")
+                self._fixed(value, writer.size)
             case "enum":
                 self._index(len(writer.symbols), "symbol")
                 self.line(f"{value} = {self.name(writer.symbols)}[index]")
         return value
+
+    def _boolean(self, value: str) -> None:
+        self.line(f"if ({value} := data[at]) > 1: raise no_boolean({value})")
+        self.line(f"{value} = {value} == 1; at += 1")
+
+    def _integer(self, value: str, kind: str) -> None:
+        """A number of one byte comes from a table. Only a longer one can be out of range."""
+        limit = 2 ** (INTEGER_BITS[kind] - 1)
+        self.line(f"if ({value} := NUMBERS[data[at]]) is not None: at += 1")
+        with self.block("else:"):
+            self.line(f"{value}, at = read_number(data, at)")
+            self.line(f"if not {-limit} <= {value} < {limit}: raise out_of_range({value}, {kind!r})")
+
+    def _float(self, value: str, kind: str) -> None:
+        self.line(f"{value}, = unpack_{kind}(data, at); at += {binary.FLOATS[kind].size}")
+
+    def _span(self, value: str, decoding: str = "") -> None:
+        """Bytes that follow their length. `binary.read_span` takes over if the length is long, or wrong."""
+        self.line("if (end := at + SPANS[data[at]]) > size: at, end = read_span(data, at)")
+        self.line(f"{value} = data[at + 1 : end]{decoding}; at = end")
+
+    def _fixed(self, value: str, size_bytes: int) -> None:
+        self.line(f"if (end := at + {self.name(size_bytes)}) > size: raise Mismatch(ENDS_EARLY)")
+        self.line(f"{value} = data[at:end]; at = end")
 
 
 def _keeps(conversion: Conversion, kind: str) -> bool:
