@@ -52,216 +52,67 @@ MAX_SKIPS = 1000
 """How many skipped ranges are kept between two commits. After an abort, older ranges are no longer skipped."""
 
 
-class Position:
-    """One partition: how far it has been read, handled and committed, and the records that come next."""
+class Buffer:
+    """One partition's fetched batches, and the records that are unpacked from them. It knows nothing of commits."""
 
     __slots__ = (
         "_after",
         "_batches",
-        "_before_seeks",
         "_chunks",
         "_handed",
         "_header",
         "_open_bytes",
-        "_origin",
         "_sample_at_bytes",
         "_skips",
-        "_unhandled",
         "at",
-        "attempts",
         "buffered_bytes",
-        "claims",
-        "committed",
-        "epoch",
         "error",
-        "fetch_bytes",
         "fetched",
-        "hand",
-        "high_watermark",
-        "holds",
-        "is_gone",
-        "is_orphan",
-        "last_stable_offset",
         "max_chunk",
-        "min_commit",
-        "old_topic_id",
         "sieve",
-        "start_at",
-        "topic_id",
-        "uncommitted",
         "unpacked",
         "unpacked_bytes",
         "unreadable",
-        "until",
-        "waited",
         "where",
     )
 
-    def __init__(self, where: TopicPartition, topic_id: bytes, offset: int | None, start_at: int) -> None:
+    def __init__(self, where: TopicPartition) -> None:
         self.where = where
-        self.topic_id = topic_id
-        """The id of the topic that the offsets belong to. A re-created topic has the same name, but another id."""
-        self.old_topic_id = NO_TOPIC_ID
-        """The id of the deleted topic that had this name before."""
-        self.is_gone = False
-        """Whether the cluster has no such partition at the moment."""
-        self.is_orphan = False
-        """Whether the topic was deleted. The position then must not switch to a re-created topic until the group
-        assigns that topic's partition to this member.
-        """
-
-        self.start_at = start_at
-        """The ListOffsets timestamp to look up while the offset is unknown."""
-        self.holds: set[str] = set()
-        """The reasons why the partition is paused. Reading resumes only when none is left."""
-        self.committed = offset
-        """The offset that the group is known to have."""
-        self.until: int | None = None
-        """The offset at which ``read(until="end")`` stops. None until it has been looked up."""
-        self.epoch = 0
-        """Changes with each seek, rewind and removal. A record that was read in an older epoch is stale."""
-        self.attempts = 0
-        """How many handlers of ``process`` are running, including those of stale records."""
-        self.fetch_bytes = PARTITION_BYTES
-        """How much the next fetch asks for."""
         self.unpacked_bytes = 0
         """The size of all batches that were unpacked so far."""
         self.max_chunk = MAX_RUN
         """How many records of a batch are unpacked in one step."""
         self.sieve: Sieve | None = None
         self._sample_at_bytes = 0
-        self._forget(offset)
 
-    def __repr__(self) -> str:
-        return str(self.where)
+        self.unreadable: int | None = None
+        """The offset of the last record that has raised Unreadable."""
+        self._handed = NO_OFFSET
 
-    def move(self, offset: int | None) -> None:
-        """Go to an offset, and drop the buffered records. None means that it must be looked up first."""
-        self._handed = self.last_handed
-        self._start(offset)
-
-    def _start(self, offset: int | None) -> None:
-        self.epoch += 1
-        self._open_bytes = 0
+    def _empty(self, offset: int | None, skipped: Iterable[range]) -> None:
+        """Drop all batches and records, and go on at an offset."""
         self.fetched = offset
         """The next offset to fetch."""
+        self._batches: deque[memoryview | range] = deque()
+        """The fetched batches. A range stands for markers and aborted records. Adjacent ranges are merged."""
         self.buffered_bytes = 0
-
-        self.at = 0
-        """How many of the unpacked records have been handed out."""
-        self.hand = 0
-        """How many records from the latest read are still in progress."""
-        self.claims: dict[object, int] = {}
-        """For each earlier task or thread that still has records in progress, the offset of its first such record."""
         self.error: ClientError | None = None
         """The error to raise after the buffered records."""
 
-        self.unpacked: list[Record] = []
-        self._unhandled: OrderedDict[int, None] = OrderedDict()
-        self._after = offset
-        self._batches: deque[memoryview | range] = deque()
-        """The fetched batches. A range stands for markers and aborted records. Adjacent ranges are merged."""
         self._chunks: Iterator[list[Record]] | None = None
         """The rest of the batch that is being unpacked."""
-
-        self._skips = [skip for skip in self.uncommitted.skipped if offset is not None and skip.stop > offset]
+        self._open_bytes = 0
+        self._after = offset
+        """The offset that follows the unpacked records."""
+        self._skips = [skip for skip in skipped if offset is not None and skip.stop > offset]
         """The offsets that the user has skipped with seeks. They stay skipped after an abort rewinds the position."""
 
-    def _forget(self, offset: int | None) -> None:
-        self.high_watermark: int | None = None
-        self.last_stable_offset: int | None = None
-        """The partition's ends, as the latest fetch has told them."""
-        self.uncommitted = Uncommitted(offset)
-        self._before_seeks: Uncommitted | None = None
-        """`uncommitted` as it was before the open transaction's first seek. An abort restores this value."""
-        self.unreadable: int | None = None
-        """The offset of the last record that has raised Unreadable."""
-        self.waited = range(0)
-        """The offsets of a gathered batch that was cut short. Their records have waited once, and don't wait again."""
-        self.min_commit = NO_OFFSET
-        """The last offset that was sent as a commit. Only a seek allows an automatic commit to be lower."""
-        self._handed = NO_OFFSET
-        self._origin = offset
-        """Where the position was before its offset became unknown."""
-        self._start(offset)
+        self.unpacked: list[Record] = []
+        self.at = 0
+        """How many of the unpacked records have been handed out."""
 
-    def seek(self, offset: int | None) -> None:
-        """Move to an offset, and allow the next commit to be lower than the last. The seek itself commits nothing."""
-        self._handed = self.last_handed
-        self.min_commit = NO_OFFSET
-        if (origin := self.next_offset) is not None:
-            self._origin = origin
-        if offset is not None:
-            self._handed = min(self._handed, offset - 1)
-            self.uncommitted = self.uncommitted.after_seek(self._origin, offset, self._handed)
-        self._start(offset)
-
-    def seek_for_caller(self, offset: int, *, is_in_transaction: bool) -> None:
-        """Carry out the user's seek.
-
-        A seek to just after an unreadable record skips only that record. If the position was rewound after the error,
-        the records before the unreadable one are still returned.
-        """
-        if is_in_transaction and self._before_seeks is None:
-            self._before_seeks = self.uncommitted
-        unreadable = self.unreadable
-        self.unreadable = None
-        origin = self.next_offset
-        if unreadable is not None and origin is not None and origin < unreadable and offset == unreadable + 1:
-            self.uncommitted = self.uncommitted.without(range(unreadable, offset))
-            offset = origin
-        self.seek(offset)
-
-    def keep_unfinished(self, own_offset: int, offset: int) -> int:
-        """Return where a seek to ``offset`` must go if it comes from the handler of the record at ``own_offset``.
-
-        Handlers run concurrently, so earlier records may be unfinished. Those come again, and only the records from
-        the handler's own up to ``offset`` are skipped.
-        """
-        finished = self.finished
-        if finished is None or finished >= min(own_offset, offset):
-            return offset
-
-        self.move(finished)
-        self.uncommitted = self.uncommitted.without(range(own_offset, offset))
-        return finished
-
-    def confirm(self, offset: int) -> None:
-        """Record that the coordinator has stored this offset."""
-        self.committed = offset
-        if self.min_commit != offset and (sought := self.next_offset) is not None:  # there was a seek meanwhile
-            offset = min(offset, sought)
-        self.uncommitted = self.uncommitted.after_commit(offset)
-        if self._before_seeks is not None:
-            self._before_seeks = self._before_seeks.after_commit(offset)
-
-    def keep_seeks(self) -> None:
-        """Make the seeks of a committed transaction permanent."""
-        self._before_seeks = None
-
-    def go_back(self) -> bool:
-        """Undo the reads and seeks of a transaction that hasn't committed. Returns False if there were none."""
-        if not self.has_uncommitted and self._before_seeks is None and self.next_offset == self.uncommitted.start:
-            return False
-        self.uncommitted = self._before_seeks or self.uncommitted
-        self._before_seeks = None
-        self._handed = self.min_commit = NO_OFFSET
-        self._start(self.uncommitted.start)
-        return True
-
-    def reset(self, start_at: int) -> None:
-        """Forget an offset that is out of range. The fetcher then looks up the timestamp ``start_at``."""
-        self.seek(None)
-        self.start_at = start_at
-        self.committed = None
-        self.until = None
-
-    def begin_topic(self, topic_id: bytes, start_at: int) -> None:
-        """Switch to a re-created topic, and forget all offsets of the deleted topic."""
-        self.old_topic_id = self.topic_id
-        self.topic_id = topic_id
-        self._forget(None)
-        self.reset(start_at)
+    def __repr__(self) -> str:
+        return str(self.where)
 
     @property
     def next_offset(self) -> int | None:
@@ -269,32 +120,9 @@ class Position:
         return self._offset_at(self.at)
 
     @property
-    def finished(self) -> int | None:
-        """The offset up to which all records have been handled."""
-        offset = next(iter(self._unhandled)) if self._unhandled else self._offset_at(self.at - self.hand)
-        return offset if offset is None else min([offset, *self.claims.values()])
-
-    @property
-    def committable(self) -> int | None:
-        """The offset to commit now, or None if it is unknown."""
-        finished = self.finished
-        return None if finished is None or IN_DOUBT in self.holds else max(finished, self.min_commit)
-
-    @property
     def last_handed(self) -> int:
         """The highest offset that has been handed out, and that no seek or abort has taken back."""
         return max(self._handed, self.unpacked[self.at - 1].offset) if self.at else self._handed
-
-    @property
-    def has_uncommitted(self) -> bool:
-        """Whether records have been handed out that no commit covers."""
-        start = self.uncommitted.start
-        return start is not None and self.last_handed >= start
-
-    def put_back(self, count: int) -> None:
-        """Put the last records back, so that they are returned again."""
-        self.at -= count
-        self.hand -= count
 
     def _offset_at(self, index: int) -> int | None:
         """The offset of an unpacked record. After the last one, markers and aborted records count as read."""
@@ -305,41 +133,6 @@ class Position:
             is_batch_over = self._chunks is None or after > self._header.last_offset
             return max(after, hidden.stop) if is_batch_over else after
         return after
-
-    @property
-    def is_shared(self) -> bool:
-        """Whether its records are being handled concurrently."""
-        return bool(self._unhandled)
-
-    @property
-    def unfinished_count(self) -> int:
-        """How many records from `begin` aren't finished."""
-        return len(self._unhandled)
-
-    @property
-    def is_in_progress(self) -> bool:
-        """Whether records that were handed out haven't been handled yet."""
-        return bool(self.hand or self.claims or self._unhandled)
-
-    def claim(self, holder: object) -> None:
-        """Keep the latest records in progress for ``holder``, while another task or thread reads on."""
-        self.claims[holder] = self.unpacked[self.at - self.hand].offset
-        self.hand = 0
-        self.unpacked = self.unpacked.copy()  # the holder's iterator sees that the list was replaced, and polls again
-
-    def begin(self, offset: int) -> None:
-        """Mark a record as being handled concurrently."""
-        self._unhandled[offset] = None
-
-    def finish(self, offset: int) -> None:
-        """Mark a record from `begin` as handled. Earlier records may still be in progress."""
-        del self._unhandled[offset]
-
-    def pass_on(self, finished: int, following: int) -> None:
-        """`finish` one record, and hand out and `begin` the next one."""
-        del self._unhandled[finished]
-        self._unhandled[following] = None
-        self.at += 1
 
     @property
     def held_bytes(self) -> int:
@@ -353,34 +146,9 @@ class Position:
         return self.at < len(self.unpacked) or is_inside_batch or self.buffered_bytes > 0
 
     @property
-    def wants_more(self) -> bool:
-        """Whether to fetch from this partition now."""
-        return self.error is None and not self.holds and self.buffered_bytes < PARTITION_BYTES
-
-    @property
-    def is_awaited(self) -> bool:
-        """Whether a failed fetch counts as an outage. It doesn't if the user has paused, or the buffer is full."""
-        return USER not in self.holds and self.buffered_bytes < PARTITION_BYTES
-
-    @property
     def has_records(self) -> bool:
         """Whether there are records to hand out, or batches that may hold some."""
         return self.at < len(self.unpacked) or self._chunks is not None or bool(self._batches)
-
-    @property
-    def is_readable(self) -> bool:
-        """Whether there may be records to hand out now, or there is an error to raise."""
-        return not self.holds and (self.has_records or self.error is not None)
-
-    @property
-    def is_drained(self) -> bool:
-        """Whether everything that was fetched has been handled."""
-        return not self.has_records and not self.is_in_progress
-
-    @property
-    def is_amid_batch(self) -> bool:
-        """Whether part of the current batch is left, so that no fetch is needed."""
-        return self._chunks is not None and not self.holds
 
     def buffer_batches(self, data: memoryview, aborted: Iterable[AbortedTransaction]) -> None:
         """Buffer whole batches as a leader sent them, with its list of aborts. The last one may be truncated."""
@@ -482,9 +250,7 @@ class Position:
                     self._after = max(start, batch.stop)
                     return
                 self.buffered_bytes -= len(batch)
-                if (
-                    self._skips and (end := _end_of(batch)) <= start
-                ):  # don't unpack a skipped batch: it may be corrupted
+                if self._skips and (end := _end_of(batch)) <= start:  # a skipped batch may be corrupted
                     self._after = max(self._after or 0, end)
                     return
 
@@ -602,6 +368,257 @@ class Position:
             if not self._unpack_tiny(count - len(self.unpacked) + self.at, max_bytes - self.unpacked_bytes):
                 self._unpack_more()
 
+
+class Position(Buffer):
+    """One partition of a consumer: how far its buffer's records have been handed out, handled and committed."""
+
+    __slots__ = (
+        "_before_seeks",
+        "_origin",
+        "_unhandled",
+        "attempts",
+        "claims",
+        "committed",
+        "epoch",
+        "fetch_bytes",
+        "hand",
+        "high_watermark",
+        "holds",
+        "is_gone",
+        "is_orphan",
+        "last_stable_offset",
+        "min_commit",
+        "old_topic_id",
+        "start_at",
+        "topic_id",
+        "uncommitted",
+        "until",
+        "waited",
+    )
+
+    def __init__(self, where: TopicPartition, topic_id: bytes, offset: int | None, start_at: int) -> None:
+        super().__init__(where)
+        self.topic_id = topic_id
+        """The id of the topic that the offsets belong to. A re-created topic has the same name, but another id."""
+        self.old_topic_id = NO_TOPIC_ID
+        """The id of the deleted topic that had this name before."""
+        self.is_gone = False
+        """Whether the cluster has no such partition at the moment."""
+        self.is_orphan = False
+        """Whether the topic was deleted. The position then must not switch to a re-created topic until the group
+        assigns that topic's partition to this member.
+        """
+
+        self.start_at = start_at
+        """The ListOffsets timestamp to look up while the offset is unknown."""
+        self.holds: set[str] = set()
+        """The reasons why the partition is paused. Reading resumes only when none is left."""
+        self.committed = offset
+        """The offset that the group is known to have."""
+        self.until: int | None = None
+        """The offset at which ``read(until="end")`` stops. None until it has been looked up."""
+        self.epoch = 0
+        """Changes with each seek, rewind and removal. A record that was read in an older epoch is stale."""
+        self.attempts = 0
+        """How many handlers of ``process`` are running, including those of stale records."""
+        self.fetch_bytes = PARTITION_BYTES
+        """How much the next fetch asks for."""
+        self._forget(offset)
+
+    def move(self, offset: int | None) -> None:
+        """Go to an offset, and drop the buffered records. None means that it must be looked up first."""
+        self._handed = self.last_handed
+        self._start(offset)
+
+    def _start(self, offset: int | None) -> None:
+        self._empty(offset, self.uncommitted.skipped)
+        self.epoch += 1
+
+        self.hand = 0
+        """How many records from the latest read are still in progress."""
+        self.claims: dict[object, int] = {}
+        """For each earlier task or thread that still has records in progress, the offset of its first such record."""
+        self._unhandled: OrderedDict[int, None] = OrderedDict()
+        """The offsets of the records that are being handled concurrently."""
+
+    def _forget(self, offset: int | None) -> None:
+        self.high_watermark: int | None = None
+        self.last_stable_offset: int | None = None
+        """The partition's ends, as the latest fetch has told them."""
+        self.uncommitted = Uncommitted(offset)
+        self._before_seeks: Uncommitted | None = None
+        """`uncommitted` as it was before the open transaction's first seek. An abort restores this value."""
+        self.waited = range(0)
+        """The offsets of a gathered batch that was cut short. Their records have waited once, and don't wait again."""
+        self.min_commit = NO_OFFSET
+        """The last offset that was sent as a commit. Only a seek allows an automatic commit to be lower."""
+        self._origin = offset
+        """Where the position was before its offset became unknown."""
+        self._start(offset)
+
+    def seek(self, offset: int | None) -> None:
+        """Move to an offset, and allow the next commit to be lower than the last. The seek itself commits nothing."""
+        self._handed = self.last_handed
+        self.min_commit = NO_OFFSET
+        if (origin := self.next_offset) is not None:
+            self._origin = origin
+        if offset is not None:
+            self._handed = min(self._handed, offset - 1)
+            self.uncommitted = self.uncommitted.after_seek(self._origin, offset, self._handed)
+        self._start(offset)
+
+    def seek_for_caller(self, offset: int, *, is_in_transaction: bool) -> None:
+        """Carry out the user's seek.
+
+        A seek to just after an unreadable record skips only that record. If the position was rewound after the error,
+        the records before the unreadable one are still returned.
+        """
+        if is_in_transaction and self._before_seeks is None:
+            self._before_seeks = self.uncommitted
+        unreadable = self.unreadable
+        self.unreadable = None
+        origin = self.next_offset
+        if unreadable is not None and origin is not None and origin < unreadable and offset == unreadable + 1:
+            self.uncommitted = self.uncommitted.without(range(unreadable, offset))
+            offset = origin
+        self.seek(offset)
+
+    def keep_unfinished(self, own_offset: int, offset: int) -> int:
+        """Return where a seek to ``offset`` must go if it comes from the handler of the record at ``own_offset``.
+
+        Handlers run concurrently, so earlier records may be unfinished. Those come again, and only the records from
+        the handler's own up to ``offset`` are skipped.
+        """
+        finished = self.finished
+        if finished is None or finished >= min(own_offset, offset):
+            return offset
+
+        self.move(finished)
+        self.uncommitted = self.uncommitted.without(range(own_offset, offset))
+        return finished
+
+    def confirm(self, offset: int) -> None:
+        """Record that the coordinator has stored this offset."""
+        self.committed = offset
+        if self.min_commit != offset and (sought := self.next_offset) is not None:  # there was a seek meanwhile
+            offset = min(offset, sought)
+        self.uncommitted = self.uncommitted.after_commit(offset)
+        if self._before_seeks is not None:
+            self._before_seeks = self._before_seeks.after_commit(offset)
+
+    def keep_seeks(self) -> None:
+        """Make the seeks of a committed transaction permanent."""
+        self._before_seeks = None
+
+    def go_back(self) -> bool:
+        """Undo the reads and seeks of a transaction that hasn't committed. Returns False if there were none."""
+        if not self.has_uncommitted and self._before_seeks is None and self.next_offset == self.uncommitted.start:
+            return False
+        self.uncommitted = self._before_seeks or self.uncommitted
+        self._before_seeks = None
+        self._handed = self.min_commit = NO_OFFSET
+        self._start(self.uncommitted.start)
+        return True
+
+    def reset(self, start_at: int) -> None:
+        """Forget an offset that is out of range. The fetcher then looks up the timestamp ``start_at``."""
+        self.seek(None)
+        self.start_at = start_at
+        self.committed = None
+        self.until = None
+
+    def begin_topic(self, topic_id: bytes, start_at: int) -> None:
+        """Switch to a re-created topic, and forget all offsets of the deleted topic."""
+        self.old_topic_id = self.topic_id
+        self.topic_id = topic_id
+        self.unreadable = None
+        self._handed = NO_OFFSET
+        self._forget(None)
+        self.reset(start_at)
+
+    @property
+    def finished(self) -> int | None:
+        """The offset up to which all records have been handled."""
+        offset = next(iter(self._unhandled)) if self._unhandled else self._offset_at(self.at - self.hand)
+        return offset if offset is None else min([offset, *self.claims.values()])
+
+    @property
+    def committable(self) -> int | None:
+        """The offset to commit now, or None if it is unknown."""
+        finished = self.finished
+        return None if finished is None or IN_DOUBT in self.holds else max(finished, self.min_commit)
+
+    @property
+    def has_uncommitted(self) -> bool:
+        """Whether records have been handed out that no commit covers."""
+        start = self.uncommitted.start
+        return start is not None and self.last_handed >= start
+
+    def put_back(self, count: int) -> None:
+        """Put the last records back, so that they are returned again."""
+        self.at -= count
+        self.hand -= count
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether its records are being handled concurrently."""
+        return bool(self._unhandled)
+
+    @property
+    def unfinished_count(self) -> int:
+        """How many records from `begin` aren't finished."""
+        return len(self._unhandled)
+
+    @property
+    def is_in_progress(self) -> bool:
+        """Whether records that were handed out haven't been handled yet."""
+        return bool(self.hand or self.claims or self._unhandled)
+
+    def claim(self, holder: object) -> None:
+        """Keep the latest records in progress for ``holder``, while another task or thread reads on."""
+        self.claims[holder] = self.unpacked[self.at - self.hand].offset
+        self.hand = 0
+        self.unpacked = self.unpacked.copy()  # the holder's iterator sees that the list was replaced, and polls again
+
+    def begin(self, offset: int) -> None:
+        """Mark a record as being handled concurrently."""
+        self._unhandled[offset] = None
+
+    def finish(self, offset: int) -> None:
+        """Mark a record from `begin` as handled. Earlier records may still be in progress."""
+        del self._unhandled[offset]
+
+    def pass_on(self, finished: int, following: int) -> None:
+        """`finish` one record, and hand out and `begin` the next one."""
+        del self._unhandled[finished]
+        self._unhandled[following] = None
+        self.at += 1
+
+    @property
+    def wants_more(self) -> bool:
+        """Whether to fetch from this partition now."""
+        return self.error is None and not self.holds and self.buffered_bytes < PARTITION_BYTES
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a failed fetch counts as an outage. It doesn't if the user has paused, or the buffer is full."""
+        return USER not in self.holds and self.buffered_bytes < PARTITION_BYTES
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether there may be records to hand out now, or there is an error to raise."""
+        return not self.holds and (self.has_records or self.error is not None)
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether everything that was fetched has been handled."""
+        return not self.has_records and not self.is_in_progress
+
+    @property
+    def is_amid_batch(self) -> bool:
+        """Whether part of the current batch is left, so that no fetch is needed."""
+        return self._chunks is not None and not self.holds
+
     def hand_out(self, max_records: int | None = None) -> list[Record]:
         """Return the next records that have arrived, even if they were stored in several batches."""
         self.unpack_run(max_records or MAX_RUN, MAX_JOINED_BYTES)
@@ -609,45 +626,6 @@ class Position:
         self.hand = len(records)
         self.at += self.hand
         return records
-
-
-def whole_batches(data: memoryview, where: TopicPartition, offset: int) -> Iterator[memoryview]:
-    """The batches of a response for this offset, except a truncated last one. Raises Unreadable."""
-    at = 0
-    while len(data) - at > MAGIC_AT:
-        _, length = _PLACE.unpack_from(data, at)
-        if data[at + MAGIC_AT] != CURRENT_MAGIC or length < MIN_BATCH_LENGTH:
-            raise Unreadable(*where, offset, _not_a_batch(data[at + MAGIC_AT]))
-        end = at + LOG_OVERHEAD_BYTES + length
-        if end > len(data):
-            return
-        yield data[at:end]
-        at = end
-
-
-def _end_of(batch: memoryview) -> int:
-    return int(_PLACE.unpack_from(batch)[0] + _LAST_DELTA.unpack_from(batch, LAST_DELTA_AT)[0] + 1)
-
-
-def _used_offsets(batch: memoryview) -> list[range]:
-    """The runs of a batch's offsets that have records, and an empty one at its end. All count if it is unreadable."""
-    header = parse_header(batch)
-    first = header.base_offset
-    end = header.last_offset + 1
-    if header.record_count >= end - first:
-        return [range(first, end)]
-
-    try:
-        deltas = [delta for _, _, _, delta, *_ in walk(unpack(batch, MAX_UNPACKED_BYTES)[1], header)]
-    except KafkaError:
-        return [range(first, end)]
-    return [*(range(first + delta, first + delta + 1) for delta in deltas), range(end, end)]
-
-
-def _not_a_batch(magic: int) -> str:
-    if magic < CURRENT_MAGIC:
-        return f"the records have the format of Kafka before 0.11 (magic {magic}), which this client can't read"
-    return "the batch's header is damaged"
 
 
 class Uncommitted(NamedTuple):
@@ -696,3 +674,42 @@ class Uncommitted(NamedTuple):
         touched = [skip, *self.skipped[len(before) : len(self.skipped) - len(after)]]
         joined = range(min(span.start for span in touched), max(span.stop for span in touched))
         return Uncommitted(self.start, (*before, joined, *after)[-MAX_SKIPS:])
+
+
+def whole_batches(data: memoryview, where: TopicPartition, offset: int) -> Iterator[memoryview]:
+    """The batches of a response for this offset, except a truncated last one. Raises Unreadable."""
+    at = 0
+    while len(data) - at > MAGIC_AT:
+        _, length = _PLACE.unpack_from(data, at)
+        if data[at + MAGIC_AT] != CURRENT_MAGIC or length < MIN_BATCH_LENGTH:
+            raise Unreadable(*where, offset, _not_a_batch(data[at + MAGIC_AT]))
+        end = at + LOG_OVERHEAD_BYTES + length
+        if end > len(data):
+            return
+        yield data[at:end]
+        at = end
+
+
+def _end_of(batch: memoryview) -> int:
+    return int(_PLACE.unpack_from(batch)[0] + _LAST_DELTA.unpack_from(batch, LAST_DELTA_AT)[0] + 1)
+
+
+def _used_offsets(batch: memoryview) -> list[range]:
+    """The runs of a batch's offsets that have records, and an empty one at its end. All count if it is unreadable."""
+    header = parse_header(batch)
+    first = header.base_offset
+    end = header.last_offset + 1
+    if header.record_count >= end - first:
+        return [range(first, end)]
+
+    try:
+        deltas = [delta for _, _, _, delta, *_ in walk(unpack(batch, MAX_UNPACKED_BYTES)[1], header)]
+    except KafkaError:
+        return [range(first, end)]
+    return [*(range(first + delta, first + delta + 1) for delta in deltas), range(end, end)]
+
+
+def _not_a_batch(magic: int) -> str:
+    if magic < CURRENT_MAGIC:
+        return f"the records have the format of Kafka before 0.11 (magic {magic}), which this client can't read"
+    return "the batch's header is damaged"
