@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.testing.arguments import Unusable, checked_acls
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.controls import Controls, warn_of_data_dir
-from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteUndo, handle_of
+from walrusmq.testing.process.handles import Handle, RemoteClock, handle_of, undo_of
 from walrusmq.testing.process.unpatched import InThread
 
 if TYPE_CHECKING:
@@ -80,11 +80,11 @@ class Cluster(Controls):
 
     def cut_link(self, one: Broker, other: Broker) -> AbstractContextManager[None]:
         """Keep two nodes from reaching each other until ``heal``, or the end of a with block. Clients reach both."""
-        return RemoteUndo(handle_of(self._handle.methods.cut_link(*self._refer_to(one, other))))
+        return undo_of(self._handle.methods.cut_link(*self._refer_to(one, other)))
 
     def isolate(self, broker: Broker) -> AbstractContextManager[None]:
         """Cut all links of a node until ``heal``, or the end of a ``with`` block. Clients still reach it."""
-        return RemoteUndo(handle_of(self._handle.methods.isolate(*self._refer_to(broker))))
+        return undo_of(self._handle.methods.isolate(*self._refer_to(broker)))
 
     def heal(self, *brokers: Broker) -> None:
         """Heal the link between two nodes, all links of one node, or without an argument all links."""

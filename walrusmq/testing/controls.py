@@ -18,7 +18,7 @@ from walrusmq.testing.crashes.options import REGISTRY_VARIABLE, Options, checked
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.process.child import LOG
-from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, RemoteUndo, handle_of
+from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, handle_of, undo_of
 from walrusmq.testing.process.unpatched import InThread
 from walrusmq.testing.project import PROJECT
 from walrusmq.testing.results import Group, Member, with_ssl_context
@@ -467,7 +467,7 @@ class Controls(Waits):
 
     def pause(self) -> AbstractContextManager[None]:
         """Freeze until ``resume``, or the end of a ``with`` block. Connections stay open, and requests wait."""
-        return RemoteUndo(handle_of(self._remote.pause()))
+        return undo_of(self._remote.pause())
 
     def resume(self) -> None:
         """Continue after ``pause``."""
@@ -509,7 +509,7 @@ class Controls(Waits):
         >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", topic="invoices")
         """
         aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
-        return RemoteFault(handle_of(self._remote.fail(request, error=error, times=times, **aim)))
+        return RemoteFault(self._remote.fail(request, error=error, times=times, **aim))
 
     def delay(
         self,
@@ -524,7 +524,7 @@ class Controls(Waits):
     ) -> Fault:
         """Serve the next requests of this type, but delay their responses by ``seconds``. Aim it like `fail`."""
         aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
-        return RemoteFault(handle_of(self._remote.delay(request, seconds, times=times, **aim)))
+        return RemoteFault(self._remote.delay(request, seconds, times=times, **aim))
 
     def drop_connection(
         self,
@@ -543,7 +543,7 @@ class Controls(Waits):
         is lost.
         """
         aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
-        return RemoteFault(handle_of(self._remote.drop_connection(request, after=after, times=times, **aim)))
+        return RemoteFault(self._remote.drop_connection(request, after=after, times=times, **aim))
 
     def expire_session(self, member: Member) -> None:
         """Remove a member from its group, as if its session had timed out.
@@ -602,7 +602,7 @@ class Controls(Waits):
 
         A client repeats its commit. With ``times=None``, it gets no answer until the fault is cancelled.
         """
-        return RemoteFault(handle_of(self._remote.lose_commit_response(times=times, client_id=client_id)))
+        return RemoteFault(self._remote.lose_commit_response(times=times, client_id=client_id))
 
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""

@@ -81,14 +81,12 @@ class ExistingBroker(OverTheWire):
             logger.warning("reset() has left the %s %r, which may be somebody else's: see %s", kind, name, OPTION)
 
     def create_topic(self, name: str, **arguments: Any) -> None:
-        """Create a topic, which can be used at once. Raises BrokerError."""
         super().create_topic(name, **arguments)
         self._named.add(("topic", name))
 
     def send(
         self, topic: str, value: object = None, *, schema: Schema | None = None, **arguments: Any
     ) -> RecordMetadata:
-        """Send a record to a topic. Raises a ClientError."""
         data = encode_for_send(value, schema, topic, self)
         self._named.add(("topic", topic))
         return super().send(topic, data, **arguments)

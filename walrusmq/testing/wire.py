@@ -35,13 +35,11 @@ class OverTheWire(Contents):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The address to give to clients."""
         return self._bootstrap_servers
 
     def create_topic(
         self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
     ) -> None:
-        """Create a topic, which can be used at once. Raises BrokerError."""
         named = plain_configs(name, configs)
         given = {"partitions": partitions, "replication_factor": replication_factor}
         counts = {name: count for name, count in given.items() if count is not None}
@@ -88,13 +86,10 @@ class OverTheWire(Contents):
 
     @property
     def transactions(self) -> dict[str, str]:
-        """The transactional ids, with Kafka's name for the state of each."""
         return dict(sorted(self._ask(_transactions).items()))
 
     @property
     def groups(self) -> dict[str, Group]:
-        """The consumer groups by name, with their members and offsets."""
-
         async def describe(admin: Admin) -> dict[str, Group]:
             names = sorted(await admin.list_groups())
             return {name: await _described(admin, name) for name in names}

@@ -1,7 +1,8 @@
-"""The `Fault` that a test gets from ``fail``, ``delay`` or ``drop_connection``. ``injection`` injects it."""
+"""What a test gets back from a fault: a `Fault`, which ``injection`` injects, or an `Undo`."""
 
 import itertools
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Literal
 
 __tracebackhide__ = True
@@ -95,3 +96,17 @@ class Fault:
             return False
         self.used += 1
         return True
+
+
+class Undo(AbstractContextManager[None]):
+    """Ends a pause, or heals links, at the end of a ``with`` block."""
+
+    def __init__(self, *steps: Callable[[], None]) -> None:
+        self._steps = steps
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, *_: object) -> None:
+        for step in self._steps:
+            step()

@@ -8,10 +8,7 @@ from walrusmq.runtime.timing.clocks import SystemClock
 
 
 class Clock(SystemClock):
-    """The broker's wall clock. It keeps running after it is advanced, and ignores freezegun and time-machine.
-
-    Advancing it ages records, for example for retention. Timeouts and sessions still use real time.
-    """
+    """Implements `RemoteClock`, where the methods are documented."""
 
     def __init__(self, tests_now_ms: Callable[[], int | None] = clocks.mocked_wall_ms) -> None:
         """``tests_now_ms`` reads the test's clock, and gives None if it can't."""
@@ -21,7 +18,6 @@ class Clock(SystemClock):
         """Completes the writes that a strict broker holds back. They belong to the earlier time."""
 
     def now_ms(self) -> int:
-        """Milliseconds since 1970."""
         return clocks.real_wall_ms() + self._ahead_ms
 
     def _clients_now_ms(self) -> int:
@@ -33,7 +29,6 @@ class Clock(SystemClock):
         return self.now_ms() if tests_ms is None else tests_ms + self._ahead_ms
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
-        """Move the broker's time forward."""
         by = datetime.timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
         if by < datetime.timedelta(0):
             raise ValueError("the broker's time only moves forward")

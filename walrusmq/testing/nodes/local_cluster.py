@@ -12,6 +12,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.runtime.timing import clocks
 from walrusmq.testing.errors import Forked
+from walrusmq.testing.faults.planned_fault import Undo
 from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.nodes.clock import Clock
 from walrusmq.testing.nodes.host import ANY_PORT, Host
@@ -19,7 +20,6 @@ from walrusmq.testing.nodes.local_broker import LocalBroker
 from walrusmq.testing.nodes.local_controls import (
     FAILOVER_TIMEOUT_S,
     LocalControls,
-    Undo,
     Wanted,
     named,
     of_group,

@@ -31,13 +31,13 @@ from walrusmq.testing.crashes.status import Command
 from walrusmq.testing.crashes.supervisor import Supervisor
 from walrusmq.testing.faults import injection
 from walrusmq.testing.faults.aims import RequestFilter
-from walrusmq.testing.faults.planned_fault import Fault, Request
+from walrusmq.testing.faults.planned_fault import Fault, Request, Undo
 from walrusmq.testing.nodes.host import Host
 from walrusmq.testing.nodes.network import Network, in_parallel
 from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.state import maintenance, shares
-from walrusmq.testing.state.contents import OWN_CLIENT_ID, Contents, Span, View, no_group
+from walrusmq.testing.state.contents import OWN_CLIENT_ID, Span, View, no_group
 from walrusmq.testing.state.groups import (
     delete_group_configs,
     delete_groups,
@@ -50,6 +50,7 @@ from walrusmq.testing.state.readers import Readers
 from walrusmq.testing.state.records import count_offsets, decode_reads, read_partition, span_of
 from walrusmq.testing.state.topics import create_topic, delete_quotas, delete_topics, plain_configs
 from walrusmq.testing.state.transactions import abort_transactions, fence, time_out, transactions_in
+from walrusmq.testing.state.watchable import Watchable
 from walrusmq.testing.strict.delays import delays_named
 
 __tracebackhide__ = True
@@ -64,7 +65,7 @@ type Question[T] = Callable[[Services, Partition], Awaitable[T]]
 """Runs on a partition's leader."""
 
 
-class LocalControls(Contents):
+class LocalControls(Watchable):
     """What `LocalBroker` and `LocalCluster` share. `Controls` describes the public methods."""
 
     _hosts: Sequence[Host]
@@ -508,20 +509,6 @@ class LocalControls(Contents):
             if clocks.steady_s() > ends_s:
                 raise TimeoutError(f"{named(missing[0])} has no leader that answers after {FAILOVER_TIMEOUT_S:g} s")
             time.sleep(POLL_S)
-
-
-class Undo(AbstractContextManager[None]):
-    """Ends a fault at the end of a ``with`` block."""
-
-    def __init__(self, *steps: Callable[[], None]) -> None:
-        self._steps = steps
-
-    def __enter__(self) -> None:
-        return None
-
-    def __exit__(self, *_: object) -> None:
-        for step in self._steps:
-            step()
 
 
 def any_partition(topic: TopicImage, index: int) -> bool:

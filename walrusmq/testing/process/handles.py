@@ -7,7 +7,7 @@ import os
 import sys
 import weakref
 from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
@@ -15,7 +15,7 @@ from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.testing.arguments import portable
 from walrusmq.testing.errors import Forked, ProcessDied
-from walrusmq.testing.faults.planned_fault import Fault
+from walrusmq.testing.faults.planned_fault import Fault, Undo
 from walrusmq.testing.polling import BROKER_CALLS
 from walrusmq.testing.process.child import Child, NoChild, current_child
 from walrusmq.testing.process.messages import InheritedState, Reference
@@ -185,18 +185,10 @@ class RemoteFault(Fault):
     _text = _remote_attribute("_text")
     _is_cancelled = _remote_attribute("_is_cancelled")
 
-    def __init__(self, handle: Handle[object]) -> None:
-        self._handle = handle
+    def __init__(self, result: Fault) -> None:
+        self._handle = handle_of(result)
 
 
-class RemoteUndo(AbstractContextManager[None]):
-    """Ends a pause, or heals links, at the end of a ``with`` block."""
-
-    def __init__(self, handle: Handle[object]) -> None:
-        self._handle = handle
-
-    def __enter__(self) -> None:
-        return None
-
-    def __exit__(self, *_: object) -> None:
-        self._handle.clean_up("__exit__")
+def undo_of(result: object) -> Undo:
+    """The local form of an `Undo` that has stayed in the child."""
+    return Undo(partial(handle_of(result).clean_up, "__exit__"))

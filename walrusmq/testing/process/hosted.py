@@ -9,10 +9,10 @@ from typing import Any
 
 from walrusmq.testing.at_least_once.commit_check import CommitCheck
 from walrusmq.testing.crashes.supervisor import Supervisor
-from walrusmq.testing.faults.planned_fault import Fault
+from walrusmq.testing.faults.planned_fault import Fault, Undo
 from walrusmq.testing.nodes.clock import Clock
 from walrusmq.testing.nodes.local_broker import LocalBroker
-from walrusmq.testing.nodes.local_controls import LocalControls, Undo
+from walrusmq.testing.nodes.local_controls import LocalControls
 from walrusmq.testing.process.messages import InheritedState, Reference
 
 logger = logging.getLogger("walrusmq.testing")

@@ -2,7 +2,7 @@
 
 from abc import abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Literal, NamedTuple, overload
+from typing import Any, Literal, NamedTuple
 
 from walrusmq.client import RecordMetadata
 from walrusmq.client.admin.descriptions import OPEN_STATES
@@ -46,18 +46,8 @@ class Contents(Waits):
     def create_topic(
         self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
     ) -> None:
-        """Create a topic, which can be used at once.
+        """Create a topic, which can be used at once."""
 
-        ``configs`` are Kafka's, with underscores for dots: ``cleanup_policy="compact"``. Raises an error that says what
-        is wrong with the topic.
-        """
-
-    @overload
-    def records(self, topic: str, *, isolation_level: IsolationLevel = ...) -> list[Record]: ...
-    @overload
-    def records(
-        self, topic: str, *, isolation_level: IsolationLevel = ..., decode: bool | str
-    ) -> list[Record[Any, Any]]: ...
     def records(
         self, topic: str, *, isolation_level: IsolationLevel = "read_committed", decode: bool | str = False
     ) -> list[Record[Any, Any]]:
@@ -81,7 +71,7 @@ class Contents(Waits):
     @property
     @abstractmethod
     def transactions(self) -> dict[str, str]:
-        """The transactional ids, with Kafka's name for the state of each, such as ``Ongoing`` or ``CompleteCommit``."""
+        """The transactional ids, with the state of each."""
 
     @property
     @abstractmethod

@@ -1,52 +1,39 @@
 """What the checks for lost records need of a broker or cluster. `LocalControls` provides and documents it."""
 
-from collections.abc import Callable, Coroutine
+from abc import abstractmethod
 from contextlib import AbstractContextManager
-from typing import Any, Protocol
 
 from walrusmq.broker.groups.share.share_state import ShareState
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.records import IsolationLevel, Record
+from walrusmq.client.records import Record
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.faults import injection
-from walrusmq.testing.results import Group
-from walrusmq.testing.state.contents import Span
+from walrusmq.testing.state.contents import Contents
 
 
-class Watchable(Protocol):
+class Watchable(Contents):
     """A broker or a cluster in this process."""
 
-    @property
-    def groups(self) -> dict[str, Group]: ...
-
-    def summary(self) -> str: ...
-
-    def records(self, topic: str, *, isolation_level: IsolationLevel = ...) -> list[Record]: ...
-
-    def create_topic(
-        self, name: str, *, partitions: int | None = ..., replication_factor: int | None = ..., **configs: object
-    ) -> None: ...
-
+    @abstractmethod
     def expire_locks(self, group: str, record: Record | None = ...) -> int: ...
 
+    @abstractmethod
     def time_out_transaction(self, transactional_id: str) -> None: ...
 
+    @abstractmethod
     def _empty_group(self, group: str) -> None: ...
 
+    @abstractmethod
     def _end_waiting_fetches(self) -> None: ...
 
+    @abstractmethod
     def _offset_lookups(self) -> set[Lookup]: ...
 
+    @abstractmethod
     def _only_check(self) -> AbstractContextManager[None]: ...
 
-    def _run[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T: ...
-
-    def _servers_for(self, topic: str) -> str: ...
-
+    @abstractmethod
     def _share_states(self, group: str) -> dict[TopicPartition, ShareState]: ...
 
-    def _spans(self) -> dict[TopicPartition, Span]: ...
-
+    @abstractmethod
     def _watching(self, watcher: injection.Watcher) -> AbstractContextManager[None]: ...
-
-    def _why_behind(self, group: str | None) -> str: ...
