@@ -33,9 +33,7 @@ from walrusmq.client.consumer.group.membership import Partitions, inside_a_liste
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes
-from walrusmq.client.handlers import (
-    DEFAULT_STOP_TIMEOUT_MS,
-)
+from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS
 from walrusmq.client.producer.accumulator import check_topic
 from walrusmq.client.producer.producer import Prepared
 from walrusmq.client.producer.transactions import Transaction

@@ -491,7 +491,9 @@ class _ClassFields(NamedTuple):
         return values
 
 
-class _ModelInput(Conversion):
+class _ToClass(Conversion):
+    """A conversion for a dataclass or a pydantic model."""
+
     def __init__(self, conversions: Conversions, kind: type) -> None:
         self._conversions = conversions
         self._kind = kind
@@ -501,6 +503,8 @@ class _ModelInput(Conversion):
     def _fields(self) -> _ClassFields:
         return _ClassFields.of(self._kind, self._conversions)
 
+
+class _ModelInput(_ToClass):
     def convert(self, value: Any, budget: Budget) -> Any:
         if type(value) is _Branch and (other := self._for_record(value)) is not self:
             return other.convert(value, budget)
@@ -513,14 +517,12 @@ class _ModelInput(Conversion):
         return RecordPlan({key: wanted.conversions.get(key, PLAIN) for key in (*fields, *wanted.none_if_missing)})
 
 
-class _Model(Conversion):
+class _Model(_ToClass):
     kept = frozenset()
 
     def __init__(self, conversions: Conversions, kind: Any) -> None:
-        self._conversions = conversions
-        self._kind = kind
+        super().__init__(conversions, kind)
         self._validate = partial(kind.model_validate, strict=False)
-        self.class_names = frozenset((kind.__name__,))
 
     @cached_property
     def _input(self) -> Conversion:
@@ -534,17 +536,8 @@ class _Model(Conversion):
         return None if plan is None else plan._replace(make=self._validate)
 
 
-class _Dataclass(Conversion):
+class _Dataclass(_ToClass):
     kept = frozenset()
-
-    def __init__(self, conversions: Conversions, kind: type) -> None:
-        self._conversions = conversions
-        self._kind = kind
-        self.class_names = frozenset((kind.__name__,))
-
-    @cached_property
-    def _fields(self) -> _ClassFields:
-        return _ClassFields.of(self._kind, self._conversions)
 
     def convert(self, value: Any, budget: Budget) -> Any:
         if type(value) is _Branch and (other := self._for_record(value)) is not self:

@@ -31,10 +31,7 @@ from walrusmq.client.consumer.window import LANE_OF
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
-from walrusmq.client.handlers import (
-    DEFAULT_STOP_TIMEOUT_MS,
-    check_handler,
-)
+from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS, check_handler
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.cluster import Cluster, bounded, describes_connection
 from walrusmq.client.network.errands import watched

@@ -22,11 +22,7 @@ from typing import Any, NamedTuple, Protocol
 
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import Position
-from walrusmq.client.handlers import (
-    FIRST_WARNING_S,
-    NEXT_WARNING_S,
-    described,
-)
+from walrusmq.client.handlers import FIRST_WARNING_S, NEXT_WARNING_S, described
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.runtime.timing import clocks
 

@@ -21,9 +21,7 @@ from walrusmq.client.consumer.subscription import Subscription, TopicWatch
 from walrusmq.client.decoding import MAX_RUN, MIN_RUN
 from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
-from walrusmq.client.handlers import (
-    FIRST_WARNING_S,
-)
+from walrusmq.client.handlers import FIRST_WARNING_S
 from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import TURN_S, client_clock

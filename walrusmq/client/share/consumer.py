@@ -27,10 +27,7 @@ from walrusmq.client.errors import (
     check_positive,
 )
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
-from walrusmq.client.handlers import (
-    DEFAULT_STOP_TIMEOUT_MS,
-    check_handler,
-)
+from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS, check_handler
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster, bounded, describes_connection

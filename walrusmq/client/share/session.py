@@ -11,10 +11,7 @@ from typing import Any
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.handlers import (
-    FIRST_WARNING_S,
-    NEXT_WARNING_S,
-)
+from walrusmq.client.handlers import FIRST_WARNING_S, NEXT_WARNING_S
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.connection import Connection
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limit

@@ -13,10 +13,7 @@ from typing import Any
 
 from walrusmq.client.consumer.consumer import Consumer
 from walrusmq.client.errors import Closed, WrongHandler
-from walrusmq.client.handlers import (
-    NoThread,
-    check_handler,
-)
+from walrusmq.client.handlers import NoThread, check_handler
 from walrusmq.client.process_calls import Workplace
 from walrusmq.client.share.consumer import ShareConsumer
 from walrusmq.client.threads.client_thread import ClientThread, run_into
