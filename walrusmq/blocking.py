@@ -29,13 +29,11 @@ from types import TracebackType
 from typing import Any, Concatenate, Protocol, Self
 
 from walrusmq import client
-from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
+from walrusmq.client.consumer.group.membership import Partitions, inside_a_listener
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes
-from walrusmq.client.handlers import (
-    DEFAULT_STOP_TIMEOUT_MS,
-)
+from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS
 from walrusmq.client.producer.accumulator import check_topic
 from walrusmq.client.producer.producer import Prepared
 from walrusmq.client.producer.transactions import Transaction

@@ -16,10 +16,9 @@ from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.gathering import BatchLimits, Gatherer
-from walrusmq.client.consumer.group.callbacks import Listener, Listeners
 from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
-from walrusmq.client.consumer.group.membership import Group, GroupSettings
+from walrusmq.client.consumer.group.membership import Group, GroupSettings, Listener, Listeners
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.positions import USER, Position
@@ -32,25 +31,22 @@ from walrusmq.client.consumer.window import LANE_OF
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
-from walrusmq.client.handlers import (
-    DEFAULT_STOP_TIMEOUT_MS,
-    check_handler,
-)
-from walrusmq.client.loop_stops import IsStopped
+from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS, check_handler
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.network.cluster import Cluster, bounded
+from walrusmq.client.network.cluster import Cluster, bounded, describes_connection
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
-from walrusmq.client.process_calls import ProcessCalls
+from walrusmq.client.process_calls import IsStopped, ProcessCalls
 from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.client.tracing import Tracer, for_client
 
 log = logging.getLogger("walrusmq.client")
 
 
+@describes_connection
 class Consumer[K = bytes, V = bytes](AsyncioOnly):
     """Reads records from all partitions of the given topics.
 
@@ -125,14 +121,7 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
             commit.
         rack: The rack or zone that this program runs in, like Kafka's ``client.rack``. Partitions are read from a
             replica there if they have one, which avoids traffic between zones.
-        client_id: The client's name in the brokers' logs, metrics and quotas.
-        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
-        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
-            For a password, the default is PLAIN with TLS, and SCRAM-SHA-256 without.
-        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
-        sasl_plain_password: The password for PLAIN and SCRAM.
-        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
-            ``token()`` method. The function or method may be async.
+        client_id, ssl_context, sasl_*: The client's name, TLS, and the login. ``help`` describes each.
         tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 
