@@ -33,7 +33,7 @@ from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset
 from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
 from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS, check_handler
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.network.cluster import Cluster, bounded, describes_connection
+from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets.committed import fetch_committed
@@ -46,7 +46,6 @@ from walrusmq.client.tracing import Tracer, for_client
 log = logging.getLogger("walrusmq.client")
 
 
-@describes_connection
 class Consumer[K = bytes, V = bytes](AsyncioOnly):
     """Reads records from all partitions of the given topics.
 
@@ -121,7 +120,14 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
             commit.
         rack: The rack or zone that this program runs in, like Kafka's ``client.rack``. Partitions are read from a
             replica there if they have one, which avoids traffic between zones.
-        client_id, ssl_context, sasl_*: The client's name, TLS, and the login. ``help`` describes each.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+            For a password, the default is PLAIN with TLS, and SCRAM-SHA-256 without.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
         tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 

@@ -3,7 +3,6 @@
 import asyncio
 import math
 import os
-import re
 import ssl
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable
 from functools import wraps
@@ -59,24 +58,6 @@ NOT_THE_COORDINATOR = frozenset(
     {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
 )
 MISSING_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
-
-CONNECTION_ARGUMENTS = """\
-    client_id: The client's name in the brokers' logs, metrics and quotas.
-    ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
-    sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
-        For a password, the default is PLAIN with TLS, and SCRAM-SHA-256 without.
-    sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
-    sasl_plain_password: The password for PLAIN and SCRAM.
-    sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
-        ``token()`` method. The function or method may be async.
-"""
-"""The text on the arguments that each client passes on to its `Cluster`."""
-
-
-def describes_connection[Client: type](client: Client) -> Client:
-    """Put `CONNECTION_ARGUMENTS` into a client's docstring, in place of the line that sums them up."""
-    client.__doc__ = re.sub(r"    client_id, .*\n", CONNECTION_ARGUMENTS, client.__doc__ or "")
-    return client
 
 
 def bounded[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:

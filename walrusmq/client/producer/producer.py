@@ -16,7 +16,7 @@ from walrusmq.client.enqueued import READERS, Enqueued, Readers, Span
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.cluster import Cluster, describes_connection
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.producer.accumulator import STALL_S, Accumulator
 from walrusmq.client.producer.batch import Delivery, RecordMetadata
@@ -45,7 +45,6 @@ type Prepared = tuple[int, bytes | None, bytes | None, Headers]
 """A checked record's timestamp, and its serialized key, value and headers."""
 
 
-@describes_connection
 class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
     """Sends records to topics.
 
@@ -84,7 +83,14 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
             partitions may exceed the limit by a quarter.
         delivery_timeout_ms: How long a record may take to be acknowledged, including retries, before it fails.
         request_timeout_ms: How long a request may make no progress.
-        client_id, ssl_context, sasl_*: The client's name, TLS, and the login. ``help`` describes each.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+            For a password, the default is PLAIN with TLS, and SCRAM-SHA-256 without.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
         tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 

@@ -30,7 +30,7 @@ from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, 
 from walrusmq.client.handlers import DEFAULT_STOP_TIMEOUT_MS, check_handler
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.cluster import Cluster, bounded, describes_connection
+from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.process_calls import IsStopped, ProcessCalls, never_stopped
@@ -52,7 +52,6 @@ MAX_FAILURES = 10_000
 log = logging.getLogger("walrusmq.client")
 
 
-@describes_connection
 class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
     """A worker in a share group. Any number of workers share the records of the topics, even those of one partition.
 
@@ -92,7 +91,14 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
             means no limit.
         request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
             commit.
-        client_id, ssl_context, sasl_*: The client's name, TLS, and the login. ``help`` describes each.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+            For a password, the default is PLAIN with TLS, and SCRAM-SHA-256 without.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
         tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 
