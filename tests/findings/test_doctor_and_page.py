@@ -23,7 +23,7 @@ from walrusmq.broker.monitoring import clients
 from walrusmq.broker.overview import health, live_findings, live_picture
 from walrusmq.certificates import make_certificates
 from walrusmq.cli.doctor.command import diagnose
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings import applications, cluster
 from walrusmq.findings.finding import Verdict, warning
 from walrusmq.protocol.error_codes import ErrorCode

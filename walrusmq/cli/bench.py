@@ -11,7 +11,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import command, json_option
 from walrusmq.cli.topics.command import delete_scratch
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from walrusmq.cli.produce.deliveries import sending
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import TopicPartition
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR
 
 CURSOR = GET_CURSOR
@@ -51,11 +51,12 @@ async def register(topic: str, as_json: bool, bootstrap: Servers) -> None:
 @destructive_bootstrap_option
 async def put(topic: str, value: str, as_json: bool, bootstrap: Servers) -> None:
     """Append an entry to a topic."""
-    from walrusmq.client import Admin, Producer
+    from walrusmq.client import Admin
+    from walrusmq.client.bulk_producer import BulkProducer
 
     async with Admin(bootstrap) as admin:  # check first, or the broker would auto-create the topic
         await existing(admin, topic)
-    async with sending(Producer(bootstrap), topic, "value") as deliveries:
+    async with sending(BulkProducer(bootstrap), topic, "value") as deliveries:
         delivery = await deliveries.send(1, InputRecord(None, os.fsencode(value)))
     sent = delivery.result()
     show_result(as_json, {"topic": topic, "partition": sent.partition, "offset": sent.offset}, "OK")

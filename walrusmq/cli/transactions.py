@@ -14,7 +14,7 @@ from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.client.errors import BrokerError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks

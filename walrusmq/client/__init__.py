@@ -4,8 +4,8 @@ They work with any broker since Kafka 3.0. Share groups need Kafka 4.2.
 `SchemaSerializer` and `SchemaDeserializer` connect them to a schema registry.
 
 Each client has a package: ``producer``, ``consumer``, ``share``, ``admin`` and ``registry``. They reach the brokers
-through ``network``. The modules beside those packages are shared by several clients. `raw_batches` serves
-``walrusmq copy``.
+through ``network``. The modules beside those packages are shared by several clients. `raw_batches` and
+`bulk_producer` serve our own commands.
 """
 
 from importlib import import_module

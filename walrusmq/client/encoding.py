@@ -8,7 +8,7 @@ records at a time, which is much faster in Python than one record at a time.
 from typing import Any
 
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Headers
-from walrusmq.protocol.records.compression import Codec
+from walrusmq.protocol.records.compression import Codec, compress
 from walrusmq.protocol.records.header import HEADER_BYTES, PLACED, BatchHeader
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import pack
@@ -24,6 +24,7 @@ type Fields = tuple[int, bytes | None, bytes | None, bytes]
 """One record's timestamp in ms, key, value and packed headers."""
 FIELDS = 4
 NO_HEADERS = b"\0"
+MAX_BATCH_BYTES = 1 << 20
 MAX_UNPACKED_BYTES = 256 << 20
 """Consumers unpack no more of a compressed batch, so producers refuse a larger one."""
 RECORD_OVERHEAD_BYTES = 24
@@ -246,3 +247,14 @@ def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearr
     run[len(before) + len(number) :: stride] = LAST_BYTES[first:end]
     run.append(run.pop(0))  # the join put NO_HEADERS before each record, but it belongs after
     return run
+
+
+def codec_named(name: str | None) -> Codec:
+    """The codec for ``compression_type``. Raises ValueError, and CodecMissing if its package isn't installed."""
+    try:
+        codec = Codec[(name or "none").upper()]
+    except KeyError:
+        allowed = ", ".join(known.name.lower() for known in Codec)
+        raise ValueError(f"compression_type must be one of {allowed}, not {name!r}") from None
+    compress(codec, b"")
+    return codec

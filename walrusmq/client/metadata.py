@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, Protocol
 from walrusmq.protocol.messages.metadata import MetadataResponse
 from walrusmq.protocol.topic_partition import TopicPartition as TopicPartition
 
+MAX_RACK_BYTES = 255
 NOBODY = -1
 """The id of a leader or controller that isn't known."""
 NO_TOPIC_ID = bytes(16)
@@ -146,3 +147,12 @@ class Metadata:
         """Forget a node that can't be reached. The next response lists it again if it is still a member."""
         self.changes += 1
         self.nodes.pop(node_id, None)
+
+
+def check_rack(rack: str | None) -> str | None:
+    """Return a consumer's argument ``rack``. Raises TypeError, ValueError."""
+    if rack is not None and not isinstance(rack, str):
+        raise TypeError(f"rack must be text or None, not {rack!r}")
+    if rack is not None and len(rack.encode()) > MAX_RACK_BYTES:
+        raise ValueError(f"rack must have at most {MAX_RACK_BYTES} bytes")
+    return rack

@@ -6,8 +6,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.client import Admin, BrokerError
+from walrusmq.client.addresses import plain_addresses
 from walrusmq.client.admin import listings
-from walrusmq.client.network.addresses import plain_addresses
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.testing.broker import Broker

@@ -16,7 +16,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
 from walrusmq.cli.doctor.command import diagnose
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, FaultyPart
 

@@ -20,7 +20,7 @@ from walrusmq.broker.server import client_activity
 from walrusmq.cli.doctor.command import diagnose
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer
 from walrusmq.client.admin.admin import Writing
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.records.batch import Record, encode_batch
 
 

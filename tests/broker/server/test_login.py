@@ -19,7 +19,7 @@ from walrusmq.broker.server.login import BEFORE_LOGIN, MAX_REQUESTS_BEFORE_LOGIN
 from walrusmq.broker.server.login_rules import LoginRules
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.client import Admin
-from walrusmq.client.network.login import Login
+from walrusmq.client.login import Login
 from walrusmq.protocol.errors import ErrorCode, SaslAuthenticationFailed
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

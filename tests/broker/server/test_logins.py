@@ -18,7 +18,7 @@ from walrusmq.broker.server.logins import FAILURE_BURST, FAILURES_PER_S, Logins,
 from walrusmq.broker.server.mechanisms import Refused, ScramExchange
 from walrusmq.broker.server.refused_clients import USUAL_ATTEMPTS, RefusedClients
 from walrusmq.broker.settings import Settings
-from walrusmq.client.network.login import Login
+from walrusmq.client.login import Login
 from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
 

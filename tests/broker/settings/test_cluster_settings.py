@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfi
 from walrusmq.broker.partitions.deletion_log import MAX_LINES_OF_TOPIC
 from walrusmq.cli import main
 from walrusmq.cli.doctor.command import diagnose
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 
 
 def joining(folder, founder, **given):

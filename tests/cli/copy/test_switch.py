@@ -16,9 +16,9 @@ from walrusmq.cli import main
 from walrusmq.cli.copy import sides
 from walrusmq.cli.copy.sides import Side
 from walrusmq.client import TopicPartition
-from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets import lookups
 from walrusmq.client.offsets.committed import Commit
+from walrusmq.client.servers import Servers
 
 pytestmark = pytest.mark.slow
 

@@ -44,7 +44,7 @@ $ doctor --tls-ca good/ca.pem -b 127.0.0.1:19099
 |          the port is plaintext, or requires a client's certificate (--tls-certificate). The node's log says which
 = exit 1
 >>> from walrusmq.cli.doctor.tls_checks import tls_advice
->>> from walrusmq.client.network.servers import Servers
+>>> from walrusmq.client.servers import Servers
 >>> tls_advice(other_address, Servers(other_address)); tls_advice("no-port", Servers(other_address))
 | the port doesn't answer a TLS handshake either: check that it is one of the node's listeners
 | the port doesn't answer a TLS handshake either: check that it is one of the node's listeners

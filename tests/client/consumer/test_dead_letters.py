@@ -10,8 +10,9 @@ from support.waiting import until
 
 from walrusmq.client import Admin, Consumer, Producer, Record
 from walrusmq.client.consumer import dead_letters
-from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, RETRY_AT, DeadLetters
+from walrusmq.client.consumer.dead_letters import LOOKUP_S, DeadLetters
 from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.dead_letter_headers import MAX_ROUNDS, RETRY_AT
 from walrusmq.runtime.timing import clocks
 
 HOUR_MS = 3_600_000

@@ -14,7 +14,8 @@ from support.nodes.embedded import running_node
 from support.seeds import seeds
 
 from walrusmq import Admin, Consumer, Producer
-from walrusmq.client.consumer.dead_letters import GIVEN_UP, LAST_WAIT_S, MAX_ROUNDS, origins_of
+from walrusmq.client.consumer.dead_letters import LAST_WAIT_S
+from walrusmq.client.dead_letter_headers import GIVEN_UP, MAX_ROUNDS, origins_of
 from walrusmq.runtime.timing import clocks
 
 RECORDS = 40

@@ -12,9 +12,9 @@ from support.external.broker_script import HOST, BrokerScript
 
 from walrusmq import __version__
 from walrusmq.client import ConnectError
+from walrusmq.client.login import Login
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import Connection
-from walrusmq.client.network.login import Login
 from walrusmq.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse, FinalizedFeatureKey
 from walrusmq.protocol.messages.fetch import FetchRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest

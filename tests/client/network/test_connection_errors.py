@@ -19,9 +19,9 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer
 from walrusmq.client.errors import none_reached
+from walrusmq.client.login import LoginFailed, NoToken
 from walrusmq.client.network import cluster
 from walrusmq.client.network.connection import Connection, _explain_refused_login
-from walrusmq.client.network.login import LoginFailed, NoToken
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse

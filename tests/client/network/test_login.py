@@ -17,7 +17,7 @@ from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer
-from walrusmq.client.network.login import Login, LoginFailed, NoToken
+from walrusmq.client.login import Login, LoginFailed, NoToken
 from walrusmq.faststream import WalrusBroker
 
 ADA = {"sasl_plain_username": "ada", "sasl_plain_password": "oysters"}

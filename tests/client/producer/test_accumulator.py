@@ -10,9 +10,9 @@ from support.seeds import seeds
 from walrusmq.client import BrokerError, Delivery, RecordMetadata, TransactionAborted
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, one_by_one, pack_headers, size_of
 from walrusmq.client.metadata import NO_TOPIC_ID
+from walrusmq.client.partitioner import partition_for
 from walrusmq.client.producer.accumulator import Accumulator
 from walrusmq.client.producer.batch import ProducerIdentity
-from walrusmq.client.producer.partitioner import partition_for
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 

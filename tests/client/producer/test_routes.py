@@ -10,8 +10,8 @@ from support.external.foreign_broker import foreign_broker
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.client import Admin, BrokerError, BufferFull, Consumer, Producer, Timeout
+from walrusmq.client.partitioner import partition_for
 from walrusmq.client.producer import accumulator, routes
-from walrusmq.client.producer.partitioner import partition_for
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdResponse
 from walrusmq.protocol.messages.metadata import MetadataResponseBroker, MetadataResponsePartition

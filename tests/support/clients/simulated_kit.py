@@ -17,7 +17,7 @@ from support.timing.virtual_time import VirtualTime
 
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.client import Record, TopicPartition
-from walrusmq.client.producer.partitioner import partition_for
+from walrusmq.client.partitioner import partition_for
 from walrusmq.client.records import as_bytes
 from walrusmq.client.share.records import AcknowledgeType
 from walrusmq.protocol.messages import API_BY_KEY

@@ -8,7 +8,7 @@ from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 from walrusmq.cli.doctor.command import diagnose
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings.finding import Finding, Verdict
 
 

@@ -11,7 +11,7 @@ from support.nodes.embedded import Wire
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
-from walrusmq.client.network.login import Login, LoginFailed
+from walrusmq.client.login import Login, LoginFailed
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 

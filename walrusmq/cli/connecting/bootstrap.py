@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from walrusmq.cli.parsing.commands import REACH, TARGET, Failed, Option, tell
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, unquoted
 from walrusmq.runtime.text.shell_commands import Word
 
@@ -190,7 +190,7 @@ def _options_to_reach(named: str | None, servers: Servers, options: dict[str, st
 
     Variables become options too, since they may have been set for one command only.
     """
-    from walrusmq.client.network.addresses import parse_addresses
+    from walrusmq.client.addresses import parse_addresses
 
     words: list[Word] = []
     if named is not None:
@@ -227,7 +227,7 @@ def _lasting_path(text: str) -> Word | None:
 
 
 def _share_an_address(servers: Servers, others: str) -> bool:
-    from walrusmq.client.network.addresses import parse_addresses
+    from walrusmq.client.addresses import parse_addresses
 
     try:
         addresses = parse_addresses(others)
@@ -264,7 +264,7 @@ def _refuse_other_cluster(conflict: Conflict) -> None:
 
 
 def _servers(text: str | None, properties: dict[str, str], options: dict[str, str]) -> Servers:
-    from walrusmq.client.network.addresses import parse_addresses
+    from walrusmq.client.addresses import parse_addresses
 
     if text is None:
         from walrusmq.cli.connecting import local_brokers

@@ -16,7 +16,7 @@ import click
 
 from walrusmq.cli.output.terminal import at_stop_signals, interrupt, printable
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.network.login import MECHANISMS, OAUTHBEARER, Login, TokenProvider
+from walrusmq.client.login import MECHANISMS, OAUTHBEARER, Login, TokenProvider
 from walrusmq.runtime.text.saved_text import UnreadableText, decode, expand_path, password_in, read_password
 
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")

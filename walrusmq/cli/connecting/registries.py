@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.parsing.commands import Failed, Option
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.saved_text import unquoted
 
 if TYPE_CHECKING:

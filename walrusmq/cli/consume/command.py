@@ -24,7 +24,7 @@ from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
@@ -126,7 +126,7 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     if rack is None:
         return None
 
-    from walrusmq.client.consumer.preferred_replicas import check_rack
+    from walrusmq.client.metadata import check_rack
 
     try:
         return check_rack(rack)
@@ -294,15 +294,13 @@ async def _make_filter(options: ConsumeOptions, bootstrap: Servers, line: Line) 
 
 
 def _consumer_settings(options: ConsumeOptions) -> dict[str, Any]:
-    from walrusmq.client.consumer.group.assignors import ASSIGNORS
-
     settings: dict[str, Any] = {
         "auto_offset_reset": options.since or "earliest",
         "isolation_level": options.isolation,
         "rack": options.rack,
     }
     if options.group is not None:  # a member offers every assignor, so that one matches those of the other members
-        settings["assignors"] = tuple(ASSIGNORS)
+        settings["assignors"] = ("cooperative-sticky", "sticky", "range", "roundrobin")
     if not options.follow:
         settings["unreachable_timeout_ms"] = UNREACHABLE_TIMEOUT_MS
     return settings

@@ -18,7 +18,7 @@ from walrusmq.cli.output.terminal import is_terminal as is_terminal
 from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.cli.processes import streams
 from walrusmq.cli.records.record_schemas import DecodingLine
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:

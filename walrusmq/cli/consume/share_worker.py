@@ -15,7 +15,7 @@ from walrusmq.cli.parsing.commands import Failed, report, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
 from walrusmq.client.errors import ClientError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.text.shell_commands import command
 from walrusmq.runtime.timing import clocks

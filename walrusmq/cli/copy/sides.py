@@ -23,9 +23,9 @@ from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.servers import Servers
 from walrusmq.client.raw_batches import RawClient
 from walrusmq.client.records import IsolationLevel, Record
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.gaps import Gaps
 from walrusmq.protocol.mirrors import COPY_CLIENT_ID

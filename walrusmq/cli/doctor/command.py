@@ -19,7 +19,7 @@ from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import Failed, aimed, command, json_option, tell
 from walrusmq.cli.transactions import oldest_first
 from walrusmq.client.errors import ClientError, ConnectError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings.applications import OpenTransaction, long_transactions
 from walrusmq.findings.cluster import about_cluster, states
 from walrusmq.findings.finding import Finding, Verdict, from_wire, ok, problem, warning, worst_first

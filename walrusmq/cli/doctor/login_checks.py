@@ -1,9 +1,9 @@
 """The checks of SASL authentication for ``walrusmq doctor``, with advice if it fails."""
 
+from walrusmq.client.addresses import parse_addresses
 from walrusmq.client.errors import ClientError, ConnectError
-from walrusmq.client.network.addresses import parse_addresses
-from walrusmq.client.network.login import OAUTHBEARER, Login
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.login import OAUTHBEARER, Login
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.scram import SCRAM_MECHANISMS
 from walrusmq.runtime.network.address import is_loopback
 

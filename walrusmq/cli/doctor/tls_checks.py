@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from typing import NamedTuple
 
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.timing import clocks

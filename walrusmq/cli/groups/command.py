@@ -30,7 +30,7 @@ from walrusmq.cli.groups.watch import require_group
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed, Group, json_option, show_result, tell
 from walrusmq.client.errors import ClientError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.findings.trends import Outlook
 from walrusmq.runtime.text.plurals import counted

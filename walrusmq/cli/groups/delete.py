@@ -12,7 +12,7 @@ from walrusmq.cli.parsing.commands import Failed, command, confirm, json_option,
 from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.cli.parsing.moments import duration_ms_of
 from walrusmq.client.errors import BrokerError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.runtime.text.plurals import counted

@@ -27,7 +27,7 @@ from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, 
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks

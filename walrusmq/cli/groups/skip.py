@@ -31,7 +31,7 @@ from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.records.record_spans import first_records, read_span
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted

@@ -14,7 +14,7 @@ from walrusmq.cli.shown_listings import list_to_show
 from walrusmq.client.admin import listings
 from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.network.backoff import RequestBackoff
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.schema import Request
 from walrusmq.runtime.text.saved_text import UnreadableText

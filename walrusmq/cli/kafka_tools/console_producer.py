@@ -14,11 +14,11 @@ from walrusmq.cli.kafka_tools.record_formats import LineParser
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.produce.record_input import Input
 from walrusmq.client.errors import ClientError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
-    from walrusmq.client import Producer
+    from walrusmq.client.bulk_producer import BulkProducer
 
 FLAGS = {
     "--topic NAME": "The topic.",
@@ -156,7 +156,7 @@ def _read_acks(flags: Flags, properties: Properties) -> str:
 
 def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     """The arguments for `Producer`."""
-    from walrusmq.client.producer.producer import MAX_BATCH_BYTES, codec_named
+    from walrusmq.client.encoding import MAX_BATCH_BYTES, codec_named
     from walrusmq.protocol.records.compression import CodecMissing
 
     properties.refuse("transactional.id", "interceptor.classes")
@@ -184,11 +184,11 @@ def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     }
 
 
-async def _start(servers: Servers, settings: dict[str, Any]) -> Producer:
-    from walrusmq.client import Producer
+async def _start(servers: Servers, settings: dict[str, Any]) -> BulkProducer:
+    from walrusmq.client.bulk_producer import BulkProducer
 
     try:
-        producer: Producer = Producer(servers, **settings)
+        producer = BulkProducer(servers, **settings)
     except ValueError as error:
         raise Refused(str(error)) from None
 
@@ -197,7 +197,7 @@ async def _start(servers: Servers, settings: dict[str, Any]) -> Producer:
 
 
 async def _send_lines(
-    producer: Producer,
+    producer: BulkProducer,
     topic: str,
     parser: LineParser,
     partitioner: Partitioner,
@@ -228,7 +228,7 @@ async def _send_lines(
             left_out += 1
             continue
 
-        leaders = (await producer._cluster.topic(topic, block_s, create=True)).leaders
+        leaders = await producer.find_leaders(topic, block_s)
         partition = partitioner.choose(key, value, leaders)
         delivery = await producer.enqueue(topic, value, key, partition, headers=headers)
         if is_sync:

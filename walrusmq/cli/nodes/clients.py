@@ -15,7 +15,7 @@ from walrusmq.cli.parsing.commands import Failed, command, json_option, report, 
 from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.cli.topics.command import existing
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings.applications import one_record_producers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.clients import ClientConnection, ClientQuery

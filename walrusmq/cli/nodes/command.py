@@ -11,7 +11,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
 from walrusmq.cli.parsing.commands import Failed, Group, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 if TYPE_CHECKING:

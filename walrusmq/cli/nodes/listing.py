@@ -10,7 +10,7 @@ from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.output.tables import show_table, size_text
 from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
 from walrusmq.client.errors import ConnectError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings.cluster import outage, shortage
 from walrusmq.findings.placement import shares, still_to_move, to_move
 from walrusmq.protocol.messages.describe_cluster import (

@@ -12,7 +12,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import Command, Failed, tell
 from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.cli.topics.command import delete_scratch
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.target import Target
 from walrusmq.cli.records.record_schemas import json_encoder
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.plurals import counted
 
 DETAILS = """
@@ -194,7 +194,8 @@ async def produce(
     array, or CSV rows, which become JSON objects. With --json, it is a dump from `consume --json`, kcat, rpk, Kafka UI
     or Redpanda Console. To correct a record that has a schema, edit its `value_decoded` in `consume --json --decode`.
     """
-    from walrusmq.client import Admin, Producer
+    from walrusmq.client import Admin
+    from walrusmq.client.bulk_producer import BulkProducer
     from walrusmq.protocol.records.compression import CodecMissing
 
     if sum(map(bool, (values, inputs, files, tombstone))) > 1:
@@ -254,7 +255,7 @@ async def produce(
             load.syntax = load.syntax._replace(encode=encode, field_forms=forms)
 
     try:
-        producer = Producer(bootstrap, compression_type=compression)
+        producer = BulkProducer(bootstrap, compression_type=compression)
     except CodecMissing as error:
         raise Failed(str(error)) from None
 

@@ -10,7 +10,7 @@ from walrusmq.cli.connecting.registries import needed_registry, schema_errors
 from walrusmq.cli.produce.record_dumps import DECODED, Decoded, Headers
 from walrusmq.cli.produce.record_formats import BadInput
 from walrusmq.cli.produce.record_steps import Step
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.schemas.framing import unframe
 

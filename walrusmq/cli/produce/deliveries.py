@@ -14,7 +14,8 @@ from walrusmq.cli.produce.record_steps import Step
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
-    from walrusmq.client import Delivery, Producer
+    from walrusmq.client import Delivery
+    from walrusmq.client.bulk_producer import BulkProducer
 
 MAX_PENDING_RECORDS = 100_000
 """Sending pauses when the oldest unacknowledged record is this many records behind."""
@@ -59,7 +60,7 @@ class Deliveries:
     Records are identified by their position in the input, counted in ``unit``, such as "line".
     """
 
-    def __init__(self, producer: Producer, topic: str, unit: str) -> None:
+    def __init__(self, producer: BulkProducer, topic: str, unit: str) -> None:
         self.count = 0
         """How many records are known to be stored."""
         self.problem: BaseException | None = None
@@ -112,7 +113,7 @@ class Deliveries:
             delivery = None
             while delivery is None:
                 try:
-                    delivery = producer._send_checked(self._topic, partition, timestamp_ms, key, value, headers)
+                    delivery = producer.send_checked(self._topic, partition, timestamp_ms, key, value, headers)
                 except BufferFull:
                     if not self._pending:
                         raise
@@ -123,8 +124,8 @@ class Deliveries:
 
             unpaced_bytes -= len(key or b"") + len(value or b"")
             if unpaced_bytes <= 0 or headers:
-                await producer._keep_pace(delivery, has_choice=key is None and partition is None)
-                unpaced_bytes = 0 if producer._is_backlogged else UNPACED_BYTES
+                await producer.keep_pace(delivery, has_choice=key is None and partition is None)
+                unpaced_bytes = 0 if producer.is_backlogged else UNPACED_BYTES
 
     async def _make_room(self) -> None:
         await self._wait_for_oldest()
@@ -189,7 +190,7 @@ class Deliveries:
 
 
 @contextlib.asynccontextmanager
-async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[Deliveries]:
+async def sending(producer: BulkProducer, topic: str, unit: str) -> AsyncIterator[Deliveries]:
     """Run a producer for the block, and wait for its records. Raises Failed if one wasn't stored.
 
     After a stop signal, it still waits for the records on their way. A second signal ends that wait.

@@ -31,7 +31,7 @@ class KeyPlaces:
 
     def fit(self, partitions: int) -> bool:
         """Whether the default partitioner of Java, librdkafka or sarama puts them all there."""
-        from walrusmq.client.producer.partitioner import partition_for
+        from walrusmq.client.partitioner import partition_for
 
         if partitions not in self._verdicts:
             self._verdicts[partitions] = any(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.cli.connecting.registries import announces_registry, needed_registry, own_registry, schema_errors
 from walrusmq.cli.consume.record_lines import Line, escape_json, json_line
 from walrusmq.cli.parsing.commands import Failed, tell
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.schemas.framing import unframe
 
 if TYPE_CHECKING:

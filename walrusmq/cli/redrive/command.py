@@ -18,7 +18,7 @@ from walrusmq.cli.redrive.retry_topics import RetryCopies
 from walrusmq.cli.redrive.run import Redrive, Rules
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import Admin, Consumer, Producer
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.runtime.text.plurals import counted
 
 EXAMPLES = """

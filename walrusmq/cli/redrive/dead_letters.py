@@ -18,7 +18,7 @@ from walrusmq.cli.redrive.latest_values import LatestValues
 from walrusmq.cli.redrive.original_records import HiddenRecord, OriginalRecords
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
-from walrusmq.client.consumer.dead_letters import latest_header
+from walrusmq.client.dead_letter_headers import latest_header
 from walrusmq.protocol.dead_letters import IS_WHOLE, QUEUE_PREFIX, TIMESTAMP, TOPIC_ID
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted

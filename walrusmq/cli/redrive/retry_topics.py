@@ -13,7 +13,7 @@ from contextlib import suppress
 from walrusmq.cli.records.record_spans import read_span
 from walrusmq.cli.redrive.dead_letters import OF_PROCESS, find_format
 from walrusmq.client import Consumer, Record, TopicPartition, Unreadable
-from walrusmq.client.consumer.dead_letters import GIVEN_UP, MAX_ROUNDS, RETRY_AT, latest_header, origins_of
+from walrusmq.client.dead_letter_headers import GIVEN_UP, MAX_ROUNDS, RETRY_AT, latest_header, origins_of
 
 MAX_SURVEYED_OFFSETS = 5_000
 """How far a partition without a second copy is read ahead. An ordinary dead-letter topic shouldn't be read twice."""

@@ -12,7 +12,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, listed, tell
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.acls import (
     ALL_USERS,
     CLUSTER_NAME,

@@ -12,7 +12,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.acls import USER_PREFIX, WILDCARD, Acl, AclFilter, Permission, ResourceType
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
 from walrusmq.runtime.text.plurals import counted

@@ -9,7 +9,7 @@ from walrusmq.cli.nodes.listing import described, walrusmq_nodes
 from walrusmq.cli.parsing.commands import command, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client.errors import BrokerError
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:

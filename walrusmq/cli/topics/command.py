@@ -31,7 +31,7 @@ from walrusmq.cli.topics.setting_effects import (
 )
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings.mirrors import in_words
 from walrusmq.protocol import mirrors
 from walrusmq.protocol.error_codes import ErrorCode

@@ -8,7 +8,7 @@ from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import command, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.topics.state import partitions_of
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 
 
 @command("rollover")

@@ -12,7 +12,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.parsing.commands import Failed, command
 from walrusmq.client.errors import check
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
     Cursor,

@@ -32,9 +32,9 @@ from walrusmq.client.admin.placement import PASSING, ask_for_replicas, factor_of
 from walrusmq.client.configs import GROUP, TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, the_one
+from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic, is_legal_topic_name
 from walrusmq.client.network.cluster import Cluster, bounded
-from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets import counting
 from walrusmq.client.offsets.committed import commit, delete_committed, fetch_committed, reset_live
 from walrusmq.client.offsets.counting import Spans

@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_header
+from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Item, Window
+from walrusmq.client.dead_letter_headers import GIVEN_UP, latest_header
 from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.failures.policy import Policy, Verdict
 from walrusmq.client.handlers import described, is_own_cancellation, is_records_fault, require_awaitable

@@ -23,7 +23,6 @@ from walrusmq.client.consumer.group.membership import Group, GroupSettings
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.positions import USER, Position
-from walrusmq.client.consumer.preferred_replicas import check_rack
 from walrusmq.client.consumer.progress import Holder
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.consumer.subscription import Subscription
@@ -36,11 +35,11 @@ from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
 )
+from walrusmq.client.login import TokenProvider
 from walrusmq.client.loop_stops import IsStopped
-from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition, check_rack
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
-from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of

@@ -19,6 +19,7 @@ from typing import Any
 
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.dead_letter_headers import GIVEN_UP, GROUP, MAX_ROUNDS, ORIGIN, RETRY_AT, latest_header, origins_of
 from walrusmq.client.errors import ClientError, check, the_one
 from walrusmq.client.failures.new_topic import CLEANUP, RETENTION, create_if_missing
 from walrusmq.client.handlers import described, warn_with_traceback
@@ -34,20 +35,12 @@ MAX_USED_SHARE = 0.1
 ASSUMED_RETENTION_MS = 86_400_000
 """This applies if the topic's settings can't be read."""
 LOOKUP_S = 300.0
-MAX_ROUNDS = 20
-"""How often one record is sent to a dead-letter topic. In a retry topic, the last copy is the record given up."""
 QUICK_ROUNDS = 3
 """Later copies wait before their attempt, for two minutes in all. So a short outage doesn't use up the rounds."""
 FIRST_WAIT_S = 0.5
 LAST_WAIT_S = 10.0
 """A waiting copy holds up those behind it. They are younger, so none is held up for longer than this."""
 MAX_DIGITS = 19
-
-ORIGIN = "dead-letter-topic"
-GROUP = "dead-letter-group"
-RETRY_AT = "dead-letter-retry-at"
-"""When a copy in a retry topic gets its attempt, in ms since 1970. The last has `GIVEN_UP`."""
-GIVEN_UP = "dead-letter-given-up"
 
 log = logging.getLogger("walrusmq.client")
 
@@ -245,21 +238,6 @@ async def open_dead_letters(
 
     async with Producer(**connecting) as producer:
         yield DeadLetters(producer, topic, *consumer, **options)
-
-
-def origins_of(record: Record) -> list[str]:
-    """The topics in which a record has failed, in order."""
-    return [(value or b"").decode(errors="replace") for name, value in record.headers if name == ORIGIN]
-
-
-def latest_header(record: Record, wanted: str) -> bytes | None:
-    """A header that the latest failure has added. Those of earlier failures are outdated."""
-    for name, value in reversed(record.headers):
-        if name == wanted:
-            return value
-        if name == ORIGIN:
-            break
-    return None
 
 
 def _planned_wait_s(rounds: int) -> float:

@@ -7,16 +7,6 @@ from walrusmq.client.consumer.positions import Position
 
 RECHECK_S = 300.0
 """How often the leaders choose again, as for Kafka's clients. Kafka's followers don't tell when they fall behind."""
-MAX_RACK_BYTES = 255
-
-
-def check_rack(rack: str | None) -> str | None:
-    """Return a consumer's argument ``rack``. Raises TypeError, ValueError."""
-    if rack is not None and not isinstance(rack, str):
-        raise TypeError(f"rack must be text or None, not {rack!r}")
-    if rack is not None and len(rack.encode()) > MAX_RACK_BYTES:
-        raise ValueError(f"rack must have at most {MAX_RACK_BYTES} bytes")
-    return rack
 
 
 class PreferredReplicas:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable
 from functools import wraps
 from typing import Any, cast
 
+from walrusmq.client.addresses import parse_addresses
 from walrusmq.client.errors import (
     FORKED,
     BrokerError,
@@ -19,14 +20,13 @@ from walrusmq.client.errors import (
     none_reached,
     the_one,
 )
+from walrusmq.client.login import Login, TokenProvider
 from walrusmq.client.metadata import CREATION_TIMEOUT_S, NOBODY, Metadata, Node, Topic, can_name_a_topic
-from walrusmq.client.network.addresses import parse_addresses
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import MAX_THROTTLE_S, Connection
 from walrusmq.client.network.failed_paths import FailedPaths
-from walrusmq.client.network.login import Login, TokenProvider
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse

@@ -12,8 +12,8 @@ from socket import gaierror
 from typing import Any, NamedTuple, cast
 
 from walrusmq.client.errors import ConnectError
+from walrusmq.client.login import Login, LoginFailed, NoToken
 from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.login import Login, LoginFailed, NoToken
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.foreign import foreign_protocol
 from walrusmq.protocol.frames import (

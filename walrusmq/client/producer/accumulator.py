@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Fields, one_by_one, size_of
 from walrusmq.client.errors import ClientError, TransactionAborted
 from walrusmq.client.metadata import NO_TOPIC_ID
+from walrusmq.client.partitioner import HASHES, hash_ahead, partition_for
 from walrusmq.client.producer.batch import (
     ANONYMOUS,
     CLOSED,
@@ -24,7 +25,6 @@ from walrusmq.client.producer.batch import (
     PartitionQueue,
     ProducerIdentity,
 )
-from walrusmq.client.producer.partitioner import HASHES, hash_ahead, partition_for
 from walrusmq.runtime.text.plurals import counted
 
 STALL_S = 1.0

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from math import floor
@@ -11,13 +11,20 @@ from typing import Any, Self
 
 from walrusmq.client.consumer.progress import current_holder
 from walrusmq.client.consumer.transactional_offsets import Consumed, GroupConsumer, GroupOffsets, send_back
-from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
+from walrusmq.client.encoding import (
+    MAX_BATCH_BYTES,
+    NO_HEADERS,
+    RECORD_OVERHEAD_BYTES,
+    codec_named,
+    pack_headers,
+    size_of,
+)
 from walrusmq.client.enqueued import READERS, Enqueued, Readers, Span
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
+from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.producer.accumulator import STALL_S, Accumulator
 from walrusmq.client.producer.batch import Delivery, RecordMetadata
 from walrusmq.client.producer.sender import Sender
@@ -26,10 +33,8 @@ from walrusmq.client.producer.unclosed import Watch
 from walrusmq.client.records import HeadersLike, LoadingSerializer, as_bytes, encode_headers
 from walrusmq.client.tracing import Acceptance, Tracer, for_client
 from walrusmq.protocol.records.batch import Headers
-from walrusmq.protocol.records.compression import Codec, compress
 from walrusmq.runtime.timing import clocks
 
-MAX_BATCH_BYTES = 1 << 20
 YIELD_AFTER_BYTES = 128 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
 WARM_UP_BYTES = 4 << 20
@@ -359,16 +364,6 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
         if self._sender is not None and self._sender.pacer.backlogged:
             await self._sender.pacer.wait_if_deferred()
 
-    @property
-    def _is_backlogged(self) -> bool:
-        """Whether `_keep_pace` must follow each record."""
-        return self._sender is not None and bool(self._sender.pacer.backlogged)
-
-    def _keep_pace(self, delivery: Delivery, *, has_choice: bool) -> Awaitable[None]:
-        """See `Pacer.wait`."""
-        assert self._sender is not None, "a record was accepted"
-        return self._sender.pacer.wait(delivery, has_choice=has_choice)
-
     async def _load(self, lock: asyncio.Lock, topic: str, key: object, value: object) -> None:
         self._require_sender()
         async with lock:
@@ -430,16 +425,6 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
         if self._accumulator.allowance_bytes <= 0 and not self._find_room(topic, partition, checked[1]):
             raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
         return self._track(self._accept(topic, partition, *checked), READERS.get())
-
-    def _send_checked(
-        self, topic: str, partition: int | None, time_ms: int | None, key: Any, value: Any, headers: Headers
-    ) -> Delivery:
-        """`send_nowait` for the command line, which has checked the record, and has no serializer or tracer."""
-        if headers or self._accumulator.allowance_bytes <= 0:
-            return self.send_nowait(topic, value, key, partition, time_ms, headers)
-        return self._add(
-            topic, partition, floor(clocks.wall_s() * 1000.0) if time_ms is None else time_ms, key, value, ()
-        )
 
     def _prepare_record(
         self,
@@ -640,17 +625,6 @@ def _parts_of(consumers: Iterable[GroupConsumer]) -> list[Consumed]:
 
 def _now() -> float:
     return client_clock().monotonic()
-
-
-def codec_named(name: str | None) -> Codec:
-    """The codec for ``compression_type``. Raises ValueError, and CodecMissing if its package isn't installed."""
-    try:
-        codec = Codec[(name or "none").upper()]
-    except KeyError:
-        allowed = ", ".join(known.name.lower() for known in Codec)
-        raise ValueError(f"compression_type must be one of {allowed}, not {name!r}") from None
-    compress(codec, b"")
-    return codec
 
 
 def _serialize_part(

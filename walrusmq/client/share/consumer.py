@@ -31,12 +31,12 @@ from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
 )
+from walrusmq.client.login import TokenProvider
 from walrusmq.client.loop_stops import IsStopped, never_stopped
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
-from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.process_calls import ProcessCalls
 from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher

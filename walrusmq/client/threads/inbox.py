@@ -19,8 +19,8 @@ from typing import Any
 
 from walrusmq.client.encoding import RECORD_OVERHEAD_BYTES, pack_headers
 from walrusmq.client.enqueued import READERS, Enqueued
+from walrusmq.client.partitioner import hash_ahead
 from walrusmq.client.producer.batch import Batch, Delivery, RecordMetadata
-from walrusmq.client.producer.partitioner import hash_ahead
 from walrusmq.client.producer.producer import Prepared, Producer
 from walrusmq.client.threads.client_thread import ClientThread
 

@@ -16,7 +16,7 @@ from walrusmq import cli
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.kafka_tools import find_tool
 from walrusmq.cli.parsing.commands import Failed, report, tell
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.kafka_images.commands.rpk import redpanda, rpk
 from walrusmq.kafka_images.commands.stand_in import StandIn, StandInGroup

@@ -58,7 +58,7 @@ def _broker_options(function: Callable[..., Any]) -> Callable[..., Any]:
 def _servers(brokers: str | None, overrides: tuple[str, ...]) -> str:
     """The brokers that the options name, or else the one in this container."""
     from walrusmq.cli.connecting import local_brokers
-    from walrusmq.client.network.addresses import parse_addresses
+    from walrusmq.client.addresses import parse_addresses
 
     for override in overrides:
         name, _, text = override.partition("=")
@@ -77,7 +77,7 @@ def _servers(brokers: str | None, overrides: tuple[str, ...]) -> str:
 
 async def _fetch_metadata(servers: str) -> MetadataResponse:
     """Ask the first broker itself. Inside a container, the address that it advertises may not work."""
-    from walrusmq.client.network.addresses import parse_addresses
+    from walrusmq.client.addresses import parse_addresses
     from walrusmq.client.network.connection import Connection
     from walrusmq.protocol.messages.metadata import MetadataRequest
 

@@ -2,7 +2,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.client.producer.partitioner import HASHES, hash_ahead, murmur2, partition_for
+from walrusmq.client.partitioner import HASHES, hash_ahead, murmur2, partition_for
 
 
 @pytest.mark.parametrize(

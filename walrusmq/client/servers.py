@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import ssl
 
-    from walrusmq.client.network.login import Login
+    from walrusmq.client.login import Login
 
 
 @dataclass(frozen=True, slots=True)

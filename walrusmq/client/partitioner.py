@@ -1,4 +1,4 @@
-"""Chooses a key's partition the same way as Kafka's own clients. The `accumulator` places records without a key.
+"""Chooses a key's partition the same way as Kafka's own clients. The producer itself places records without a key.
 
 Python needs microseconds to hash a key. So keys of one length can be hashed together, each in a *lane* of one long
 integer. A lane has 64 bits, which hold the product of two 32-bit words. A single key is an integer with one lane.

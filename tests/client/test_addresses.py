@@ -5,7 +5,7 @@ import ssl
 import pytest
 
 from walrusmq.client import Admin, Consumer, Producer
-from walrusmq.client.network.addresses import parse_addresses, plain_addresses
+from walrusmq.client.addresses import parse_addresses, plain_addresses
 
 
 @pytest.mark.parametrize(
