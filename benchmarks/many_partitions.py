@@ -78,7 +78,7 @@ async def _wait_for_rollovers(node: LocalNode, until_s: float) -> None:
     async with Admin(node.target.bootstrap) as admin:
         while time.monotonic() < until_s:
             await asyncio.sleep(LOOK_EVERY_S)
-            partitions = await partitions_of(TOPIC, admin, sealed_segment_limit=0)
+            partitions = await partitions_of(TOPIC, admin, with_sealed=False)
             if all(each.segments[-1].first_offset for each in partitions):
                 return
     raise RuntimeError("some partition doesn't roll over")

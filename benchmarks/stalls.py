@@ -53,7 +53,7 @@ async def _write(bootstrap: str, topics: list[str], records: int, rounds: int) -
 
 async def _rollovers(bootstrap: str, topics: list[str]) -> int:
     async with Admin(bootstrap) as admin:
-        return sum([(await partitions_of(topic, admin))[0].segments[-1].segment_id - 1 for topic in topics])
+        return sum([(await partitions_of(topic, admin))[0].segments[-1].number - 1 for topic in topics])
 
 
 def _iterations_s(nodes: list[LocalNode]) -> list[float]:

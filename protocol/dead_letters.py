@@ -4,7 +4,7 @@ import json
 from dataclasses import dataclass, field
 from typing import Self
 
-from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
+from walrusmq.protocol.cursors import CURSOR_METADATA
 
 HOLDS_DEAD_LETTERS = "walrus.dead.letters"
 """The topic config which says that the topic's records wait for ``walrusmq redrive``."""

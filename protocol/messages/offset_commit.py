@@ -1,5 +1,8 @@
 """OffsetCommit: store a group's offsets."""
 
+from walrusmq.protocol.cursors import CURSOR_METADATA as CURSOR_METADATA
+from walrusmq.protocol.cursors import GET_CURSOR as GET_CURSOR
+from walrusmq.protocol.cursors import REDRIVE_CURSOR as REDRIVE_CURSOR
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
@@ -69,10 +72,3 @@ class OffsetCommitResponse:
     live_error_code: int = field(Int16, "8+", tag=FIRST_OWN_TAG, default=NOT_LIVE)
     """WalrusMQ only: the outcome of a request that ``is_live``."""
     live_error_message: str = field(ErrorText, "8+", tag=FIRST_OWN_TAG + 1)
-
-
-CURSOR_METADATA = "walrusmq:cursor"
-"""An offset that is committed with this text doesn't expire while its partition has earlier records."""
-GET_CURSOR = "walrusmq-get"
-REDRIVE_CURSOR = "walrusmq-redrive"
-"""The usual groups of those commands. Their offsets count as cursors even without the text, as after a reset."""

@@ -4,7 +4,7 @@ import pytest
 
 from walrusmq.findings.applications import behind
 from walrusmq.findings.lags import Lag
-from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
+from walrusmq.protocol.cursors import GET_CURSOR, REDRIVE_CURSOR
 
 
 @pytest.mark.parametrize(("group", "verb"), [(REDRIVE_CURSOR, "redrive"), (GET_CURSOR, "get")])

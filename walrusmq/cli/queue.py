@@ -17,7 +17,7 @@ from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import TopicPartition
 from walrusmq.client.servers import Servers
-from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR
+from walrusmq.protocol.cursors import CURSOR_METADATA, GET_CURSOR
 
 CURSOR = GET_CURSOR
 """The consumer group whose offsets are the cursor."""

@@ -198,6 +198,7 @@ class NotAcknowledged(ClientError):
         self.count = count
 
 
+NEEDS_WALRUSMQ = "that needs WalrusMQ 0.6 or later"
 FORKED = "the client was started before the process forked: create a new one in each process"
 
 HINTS = {

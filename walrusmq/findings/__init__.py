@@ -13,5 +13,5 @@ A rule turns evidence into a `Finding`. Add it to the module that has its eviden
 - What only a node can compute goes into ``broker/monitoring/own_findings.py``, and needs no new field in a message.
 
 A new finding is a warning, because a problem changes the exit code of ``doctor``. ``wording`` formats numbers, lists
-and commands.
+and commands. ``summary`` has the figures of ``walrusmq nodes``.
 """

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import NamedTuple, Self
 
 from walrusmq.findings.trends import Trend
+from walrusmq.protocol.cursors import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.lag import BEHIND_S
 from walrusmq.protocol.messages.clients import UNMOVED_MS
 from walrusmq.protocol.messages.internal.describe_activity import NEVER, QueueOutcomes
-from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 
 COMMIT_PAUSE_S = 15 * 60
 """A job without members that has committed this recently may be running. Flink commits only at its checkpoints."""

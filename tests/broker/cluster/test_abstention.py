@@ -15,8 +15,8 @@ from walrusmq.broker.cluster import abstention, cluster
 from walrusmq.broker.cluster.errors import OutdatedMetadata
 from walrusmq.broker.cluster.lost_majority import StoppedMember
 from walrusmq.broker.node import Node
-from walrusmq.cli.nodes.listing import described
 from walrusmq.client.admin.admin import Admin
+from walrusmq.client.admin.node_reports import describe_any_cluster
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.findings.cluster import majority, states
 
@@ -99,7 +99,7 @@ async def test_a_copy_from_the_time_when_it_was_alone_stops(tmp_path: Path, monk
 
 async def test_doctor_doesnt_advise_starting_a_node_that_runs_and_abstains(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as (one, two, three), Admin(two.bootstrap_servers) as admin:
-        await described(admin)
+        await describe_any_cluster(admin)
         await three.stop()
         await one.kill()
         await until(lambda: two.log.leader == NOBODY)
@@ -110,7 +110,7 @@ async def test_doctor_doesnt_advise_starting_a_node_that_runs_and_abstains(tmp_p
         try:
             await until(lambda: hasattr(copy.proposer, "log") and others(two).peers.transport.is_up(3))
             await until(lambda: others(copy).peers._is_open)  # it accepts connections before it answers requests
-            cluster = await described(admin)
+            cluster = await describe_any_cluster(admin)
         finally:
             starting.cancel()
             await asyncio.wait([starting])

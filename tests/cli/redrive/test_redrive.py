@@ -12,7 +12,7 @@ from walrusmq.cli import main
 from walrusmq.cli.redrive import run as redrive
 from walrusmq.cli.redrive.progress import Progress
 from walrusmq.client import Acl, Consumer
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
+from walrusmq.protocol.cursors import REDRIVE_CURSOR
 from walrusmq.testing import Broker
 
 

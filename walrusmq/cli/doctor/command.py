@@ -4,7 +4,6 @@ import json
 import platform
 from collections.abc import AsyncIterator
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,39 +12,26 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.doctor.login_checks import advice_for, described_login, is_exposed
 from walrusmq.cli.doctor.tls_checks import HandshakeResult, served_by, tls_advice
-from walrusmq.cli.nodes.listing import described
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.terminal import printable
-from walrusmq.cli.parsing.commands import Failed, aimed, command, json_option, tell
+from walrusmq.cli.parsing.commands import Failed, aimed, command, in_brokers_words, json_option, tell
 from walrusmq.cli.transactions import oldest_first
+from walrusmq.client.admin import node_reports
+from walrusmq.client.admin.admin import Admin
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.client.servers import Servers
 from walrusmq.findings.applications import OpenTransaction, long_transactions
 from walrusmq.findings.cluster import about_cluster, states
 from walrusmq.findings.finding import Finding, Verdict, from_wire, ok, problem, warning, worst_first
 from walrusmq.findings.nodes import NodeFacts, about_nodes, clock_ahead_ms
-from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
-from walrusmq.protocol.messages.describe_cluster import (
-    UNKNOWN,
-    DescribeClusterRequest,
-    DescribeClusterResponse,
-)
-from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.system import system
 from walrusmq.runtime.timing import clocks
 
-if TYPE_CHECKING:
-    from walrusmq.client.admin.admin import Admin
-    from walrusmq.client.metadata import Node
-
 ENOUGH_FILES = 4096
 """Each connection and each segment needs at least one open file."""
 EXPIRES_SOON_S = 14 * 86_400
-ANY = 1
-"""Kafka's code for "match anything" in an ACL filter."""
 COLORS = {Verdict.GOOD: "green", Verdict.WARNING: "yellow", Verdict.BAD: "red"}
 
 
@@ -87,7 +73,6 @@ def _has_problem(findings: list[Finding]) -> bool:
 
 async def diagnose(bootstrap: Servers) -> list[Finding]:
     """All findings about this machine and a cluster, the worst first."""
-    from walrusmq.client.admin.admin import Admin
 
     findings = [ok(f"walrusmq {__version__} on Python {platform.python_version()}")]
     if (maximum := system.highest_file_limit()) is not None:
@@ -131,30 +116,32 @@ async def _connection_advice(error: ClientError, bootstrap: Servers) -> str:
 
 async def _check_cluster(admin: Admin, bootstrap: Servers) -> AsyncIterator[list[Finding]]:
     """Yield the findings of each step, so that they are kept if a later step raises a ClientError."""
+    is_walrusmq = has_absent_nodes = False
     try:
-        cluster = await described(admin)
+        with in_brokers_words():
+            cluster = await node_reports.describe_any_cluster(admin)
     except Failed as refusal:  # a user without admin permissions still wants to know whether the nodes are reachable
-        cluster = DescribeClusterResponse()
         yield [warning(f"the cluster's health wasn't checked: {refusal.message}", "")]
     else:
+        is_walrusmq = cluster.copies.feature_level >= 0
+        has_absent_nodes = bool(states(cluster))
         yield about_cluster(cluster)
 
-    findings, examined = await _check_nodes(admin, cluster, bootstrap)
+    findings, examined = await _check_nodes(admin, bootstrap, is_walrusmq=is_walrusmq)
     yield findings
 
-    if cluster.copies.feature_level == UNKNOWN:  # another kind of broker
+    if not is_walrusmq:
         return
 
-    if not states(cluster) and not _has_problem(findings):  # listing transactions needs an answer from every node
+    if not has_absent_nodes and not _has_problem(findings):  # listing transactions needs an answer from every node
         yield await _transactions(admin)
     yield await _ask_for_warnings(admin, examined)
 
 
 async def _ask_for_warnings(admin: Admin, examined: list[int]) -> list[Finding]:
     """The findings that only nodes can make."""
-    request = DescribeClusterRequest(diagnoses=True, examined_nodes=examined, explains_settings=True)
     try:
-        response = await admin.ask(request, node=examined[0] if examined else None)
+        response = await node_reports.diagnose(admin, examined)
     except ClientError as error:
         return [warning("load, producers and groups weren't checked", explained(error))]
 
@@ -179,18 +166,16 @@ def codecs() -> Finding:
     return ok("this installation can unpack gzip, lz4, snappy and zstd")
 
 
-async def _check_nodes(
-    admin: Admin, cluster: DescribeClusterResponse, bootstrap: Servers
-) -> tuple[list[Finding], list[int]]:
+async def _check_nodes(admin: Admin, bootstrap: Servers, *, is_walrusmq: bool) -> tuple[list[Finding], list[int]]:
     """Check each node at its advertised address. Also returns the ids of those that have answered."""
     findings = []
     examined = []
 
     for node in (await admin.describe_cluster()).nodes:
         try:
-            facts = await _examine(admin, node)
-            if cluster.copies.feature_level != UNKNOWN:
-                facts.enforces_acls = await _enforces_acls(admin, node)
+            facts = await _examine(admin, node.node_id)
+            if is_walrusmq:
+                facts.enforces_acls = await node_reports.enforces_acls(admin, node.node_id)
         except ClientError as error:
             findings.append(problem(f"node {node.node_id} can't be reached", explained(error)))
         else:
@@ -203,44 +188,32 @@ async def _check_nodes(
     return findings + about_nodes(examined), [facts.node_id for facts in examined]
 
 
-async def _examine(admin: Admin, node: Node) -> NodeFacts:
+async def _examine(admin: Admin, node_id: int) -> NodeFacts:
     """Ask a node about itself. Raises a ClientError."""
-    facts = NodeFacts(node_id=node.node_id)
-
     began_ms = clocks.wall_s() * 1000
-    details = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True))
-    if details is not None:
-        facts.port_security = details.port_security
-        facts.store_problems = details.store_problems
-        facts.unstored_age_ms = details.unstored_age_ms
-        if details.clock_ms != UNKNOWN:
-            facts.clock_ahead_ms = clock_ahead_ms(details.clock_ms, began_ms=began_ms, ended_ms=clocks.wall_s() * 1000)
+    details = await node_reports.examine(admin, node_id)
+    facts = NodeFacts(
+        node_id=node_id,
+        port_security=details.port_security,
+        store_problems=details.store_problems,
+        unstored_age_ms=details.unstored_age_ms,
+    )
+    if details.clock_ms >= 0:
+        facts.clock_ahead_ms = clock_ahead_ms(details.clock_ms, began_ms=began_ms, ended_ms=clocks.wall_s() * 1000)
 
     # Probing the disk may take long, which would hide a wrong clock. So it has its own request.
-    probed = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True, examines_node=True))
-    if probed is not None:
-        facts.problems = probed.node_problems
-        facts.set_aside_count = probed.set_aside_count
+    probed = await node_reports.examine(admin, node_id, probes_disk=True)
+    facts.problems = probed.node_problems
+    facts.set_aside_count = probed.set_aside_count
 
-    disks = await _ask_if_offered(admin, node, DescribeLogDirsRequest(topics=[]))
-    if disks is not None:
-        facts.disks = {disk.log_dir: DiskSpace(disk.usable_bytes, disk.total_bytes) for disk in disks.results}
+    try:
+        folders = await node_reports.find_folders(admin, node_id, {})
+        facts.disks = {folder.path: DiskSpace(folder.usable_bytes, folder.total_bytes) for folder in folders}
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
 
     return facts
-
-
-async def _enforces_acls(admin: Admin, node: Node) -> bool:
-    no_rules = DescribeAclsRequest(
-        resource_type_filter=ANY,
-        resource_name_filter=None,
-        pattern_type_filter=ANY,
-        principal_filter="",
-        host_filter=None,
-        operation=ANY,
-        permission_type=ANY,
-    )
-    response = await admin.ask(no_rules, node=node.node_id)
-    return bool(response.error_code != ErrorCode.SECURITY_DISABLED)
 
 
 async def _transactions(admin: Admin) -> list[Finding]:
@@ -262,16 +235,6 @@ async def _transactions(admin: Admin) -> list[Finding]:
         for transaction in transactions
         if transaction.started_ms is not None
     )
-
-
-async def _ask_if_offered(admin: Admin, node: Node, request: Any) -> Any:
-    """A node's response, or None if the node is another kind of broker that doesn't support the request."""
-    try:
-        return await admin.ask(request, node=node.node_id)
-    except ConnectError as error:
-        if error.reason != ConnectError.VERSION:
-            raise
-        return None
 
 
 def expiry(node_id: int, served: HandshakeResult, now_s: float) -> Finding:

@@ -13,8 +13,8 @@ from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.cli.parsing.moments import duration_ms_of
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.servers import Servers
+from walrusmq.protocol.cursors import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
@@ -123,7 +123,6 @@ async def _delete_chosen(admin: Admin, choice: Choice, *, dry_run: bool, yes: bo
 async def _choose(admin: Admin, choice: Choice) -> tuple[list[str], list[str]]:
     """The groups to delete, and those that match but have members. Raises a ClientError if some may be missing."""
     from walrusmq.client.admin import listings
-    from walrusmq.protocol.messages.list_groups import NOT_STATED
 
     kind = listings.GROUPS if choice.idle_ms is None else listings.GROUPS_WITH_IDLE_TIMES
     groups = [group for name, group in sorted((await listings.list_whole(admin, kind)).items()) if choice.matches(name)]
@@ -131,7 +130,7 @@ async def _choose(admin: Admin, choice: Choice) -> tuple[list[str], list[str]]:
     running = [group.group_id for group in groups if group.group_state not in STOPPED_STATES]
 
     if choice.idle_ms is not None:
-        if any(group.idle_ms == NOT_STATED for group in groups):
+        if not listings.has_idle_times(groups):
             raise Failed("this broker doesn't say how long a group has been idle: that needs WalrusMQ 0.15 or later")
         stopped = [group for group in stopped if group.idle_ms >= choice.idle_ms]
 

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import listed, tell
-from walrusmq.client.errors import ClientError, ConnectError, check
+from walrusmq.client.errors import ClientError
 from walrusmq.findings import wording
 from walrusmq.findings.trends import Outlook
 from walrusmq.runtime.text.plurals import counted
@@ -17,18 +17,14 @@ if TYPE_CHECKING:
 
 
 async def find_outlook(admin: Admin, group: str) -> Outlook:
-    """Ask any node. Other brokers ignore the question, so the outlook stays empty. A failure is only reported."""
-    from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+    """Ask any node. A failure is only reported."""
+    from walrusmq.client.admin.node_reports import judge_group
 
     try:
-        response = await admin.ask(DescribeClusterRequest(outlook_of=group))
-        check(response.error_code, f"group {group}", response.error_message)
+        return Outlook.from_wire(await judge_group(admin, group))
     except ClientError as error:
-        if not (isinstance(error, ConnectError) and error.reason == ConnectError.VERSION):
-            tell(f"Where the lag is heading is unknown: {explained(error)}", err=True)
+        tell(f"Where the lag is heading is unknown: {explained(error)}", err=True)
         return Outlook()
-
-    return Outlook.from_wire(response.outlook)
 
 
 def outlook_as_json(outlook: Outlook) -> dict[str, Any]:

@@ -8,9 +8,9 @@ from walrusmq.cli.records.record_spans import read_span
 from walrusmq.cli.redrive.dead_letters import OF_PROCESS
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
+from walrusmq.protocol.cursors import REDRIVE_CURSOR
 from walrusmq.protocol.dead_letters import HOLDS_DEAD_LETTERS
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing import clocks
 
 HEADER_ROOM_BYTES = 64 * 1024

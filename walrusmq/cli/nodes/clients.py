@@ -18,10 +18,10 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.servers import Servers
 from walrusmq.findings.applications import one_record_producers
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.clients import ClientConnection, ClientQuery
 from walrusmq.runtime.text.plurals import first_few
 
 if TYPE_CHECKING:
+    from walrusmq.client.admin.activity import Rates
     from walrusmq.client.admin.admin import Admin
     from walrusmq.client.admin.descriptions import ClientDescription, Writing
 
@@ -51,7 +51,7 @@ EXAMPLES = """
     walrusmq clients --of-user alice --json
 """
 
-type Connections = list[tuple[ClientDescription, ClientConnection]]
+type Connections = list[tuple[ClientDescription, Rates]]
 
 
 @command("clients", examples=EXAMPLES)
@@ -68,7 +68,7 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
     A client has a connection to each node that it uses. ACKS and IDEMPOTENT are those of its first write to a topic.
     The rates cover the last 5 to 10 seconds. IN is what the node receives.
     """
-    from walrusmq.client.admin.activity import ask_about_clients, find_connections, serving_nodes
+    from walrusmq.client.admin.activity import find_connections, find_troubles, serving_nodes
     from walrusmq.client.admin.admin import Admin
 
     async def of_node(node: int) -> Connections | None:
@@ -88,7 +88,7 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
             await existing(admin, topic)
         if topic is not None and group is None and of_user is None:  # such a writer's connections are too brief to see
             answering = [node for node, listed in zip(nodes, by_node, strict=True) if listed is not None]
-            troubles = [await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True)) for node in answering]
+            troubles = [await find_troubles(admin, node) for node in answering]
 
         found = [connection for of_one in by_node for connection in of_one or ()]
         if topic is not None and any(topic in client.reads for client, _ in found):
@@ -96,9 +96,9 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
 
     found.sort(key=lambda pair: (pair[0].client_id, pair[0].user, pair[0].node, pair[0].address))
     if as_json:
-        click.echo(json.dumps([_as_json(client) | _rates(reported) for client, reported in found], indent=2))
+        click.echo(json.dumps([_as_json(client) | rates._asdict() for client, rates in found], indent=2))
     elif found:
-        show_table(HEADINGS, [_row(client, topic) + _rate_cells(reported) for client, reported in found])
+        show_table(HEADINGS, [_row(client, topic) + _rate_cells(rates) for client, rates in found])
     elif None not in by_node:
         tell("No such client is connected.", err=True)
 
@@ -126,7 +126,7 @@ async def _with_groups(admin: Admin, found: Connections, topic: str) -> Connecti
         host = client.address.rpartition(":")[0].strip("[]")
         return client._replace(groups=tuple(sorted(groups.get((client.client_id, host), ()))))
 
-    return [(completed(client), reported) for client, reported in found]
+    return [(completed(client), rates) for client, rates in found]
 
 
 async def _groups_by_member(admin: Admin, topic: str) -> dict[tuple[str, str], set[str]]:
@@ -157,19 +157,9 @@ async def _groups_by_member(admin: Admin, topic: str) -> dict[tuple[str, str], s
     return groups
 
 
-def _rates(reported: ClientConnection) -> dict[str, float | None]:
-    """A connection's rates. Each is None if its node is too old to measure it."""
-    rates = {
-        "requests_per_s": reported.requests_per_s,
-        "received_bytes_per_s": reported.received_bytes_per_s,
-        "sent_bytes_per_s": reported.sent_bytes_per_s,
-    }
-    return {name: None if rate < 0 else rate for name, rate in rates.items()}
-
-
-def _rate_cells(reported: ClientConnection) -> tuple[str, ...]:
-    rates = (reported.requests_per_s, reported.received_bytes_per_s / 1000, reported.sent_bytes_per_s / 1000)
-    return tuple("-" if rate < 0 else f"{rate:,.1f}" for rate in rates)
+def _rate_cells(rates: Rates) -> tuple[str, ...]:
+    units = (1, 1000, 1000)
+    return tuple("-" if rate is None else f"{rate / unit:,.1f}" for rate, unit in zip(rates, units, strict=True))
 
 
 def _as_json(client: ClientDescription) -> dict[str, Any]:

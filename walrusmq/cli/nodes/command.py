@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
-from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
-from walrusmq.cli.parsing.commands import Failed, Group, in_brokers_words, json_option, show_result, tell
+from walrusmq.cli.nodes.listing import walrusmq_nodes
+from walrusmq.cli.parsing.commands import Group, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.client.servers import Servers
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -188,13 +187,7 @@ async def remove_node(node_id: int, admin: Admin, doubts: Doubts, *, lose_record
     """Ask until the node is removed, and show the progress. Raises Failed or Abort."""
     from walrusmq.cli.nodes.removals import warn_of_removal
 
-    question = DescribeClusterRequest(include_details=True, include_copies=True, removed_nodes=[node_id])
-    cluster = await walrusmq_cluster(admin, request=question)
-    nodes = {node.node_id: node for node in cluster.details}
-    if node_id not in nodes:
-        raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
-
-    await warn_of_removal(admin, nodes[node_id], cluster, doubts)
+    await warn_of_removal(admin, node_id, doubts)
     doubts.settle(f"Remove node {node_id} anyway?")
 
     with in_brokers_words():

@@ -1,11 +1,12 @@
 """What the removal of nodes would do to a cluster's topics and settings."""
 
-from typing import TYPE_CHECKING
-
-from walrusmq.cli.output.configs import DEFAULT, described_configs, source_text
+from walrusmq.cli.output.configs import DEFAULT, source_text
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import listed, tell
+from walrusmq.cli.parsing.commands import Failed, in_brokers_words, listed, tell
 from walrusmq.cli.parsing.doubts import Doubts
+from walrusmq.client.admin.admin import Admin
+from walrusmq.client.admin.node_reports import describe_walrusmq
+from walrusmq.client.admin.topic_reports import find_settings
 from walrusmq.client.configs import BROKER, TOPIC
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.findings.cluster import UNREGISTERED, replicas_warning
@@ -13,17 +14,20 @@ from walrusmq.findings.placement import removal_warning
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 
-if TYPE_CHECKING:
-    from walrusmq.client.admin.admin import Admin
-    from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails
-
 MIN_INSYNC = "min.insync.replicas"
 STRICTER = "which can delete or refuse more"
 """How a node marks such a change among the effects of a removal."""
 
 
-async def warn_of_removal(admin: Admin, removed: NodeDetails, cluster: DescribeClusterResponse, doubts: Doubts) -> None:
-    """``cluster`` has the copies, and the effects of this removal."""
+async def warn_of_removal(admin: Admin, node_id: int, doubts: Doubts) -> None:
+    """Raises Failed if there is no such node."""
+    with in_brokers_words():
+        cluster = await describe_walrusmq(admin, with_copies=True, removed=[node_id])
+
+    nodes = {node.node_id: node for node in cluster.details}
+    if (removed := nodes.get(node_id)) is None:
+        raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
+
     for effect in cluster.removal_effects:
         if STRICTER in effect.what:
             doubts.add(f"{effect.what}: {effect.advice}")
@@ -56,11 +60,11 @@ async def find_shortage(admin: Admin, node_count: int) -> str:
 async def _stated(admin: Admin, kind: int, name: str, asked: int | None = None) -> int:
     """0 for the default, which follows the size of the cluster."""
     try:
-        configs = await described_configs(admin, kind, name, asked)
+        configs = await find_settings(admin, kind, name, asked)
     except BrokerError as error:
         if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # it was deleted meanwhile
             raise
         return 0
 
-    found = (each for each in configs if each.name == MIN_INSYNC and source_text(each.config_source) != DEFAULT)
+    found = (each for each in configs if each.name == MIN_INSYNC and source_text(each.source) != DEFAULT)
     return next((int(each.value or 0) for each in found), 0)

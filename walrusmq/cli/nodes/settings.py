@@ -12,17 +12,16 @@ from walrusmq.broker.settings import SETTINGS
 from walrusmq.broker.settings.scopes import CLUSTER_SYNONYM, Scope
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, is_secret_name, unknown_setting
 from walrusmq.broker.settings.value_types import HIDDEN
-from walrusmq.cli.nodes.listing import walrusmq_cluster
-from walrusmq.cli.output.configs import DEFAULT, OF_BROKER, described_configs, source_text
+from walrusmq.cli.output.configs import DEFAULT, OF_BROKER, source_text
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, tell
+from walrusmq.cli.parsing.commands import Failed, in_brokers_words, tell
 from walrusmq.client.admin.admin import Admin
+from walrusmq.client.admin.node_reports import describe_walrusmq
+from walrusmq.client.admin.topic_reports import Setting, find_settings
 from walrusmq.client.configs import BROKER
 from walrusmq.client.errors import ClientError
 from walrusmq.findings.cluster import UP
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, NodeDetails
-from walrusmq.protocol.messages.describe_configs import DescribeConfigsResourceResult
 
 _URL_WITH_LOGIN = re.compile(r"(?s)\A(?>.*?://)[^@?]*+[@?]")
 
@@ -42,10 +41,9 @@ type Values = dict[NodeValue, list[int]]
 
 async def show_settings(admin: Admin, names: Sequence[str], *, shows_defaults: bool, as_json: bool) -> None:
     """Print these settings, or else all. Raises Failed."""
-    cluster = await walrusmq_cluster(
-        admin, request=DescribeClusterRequest(include_details=True, explains_settings=True)
-    )
-    nodes = {node.node_id: node for node in cluster.details}
+    with in_brokers_words():
+        cluster = await describe_walrusmq(admin, with_settings=True)
+    nodes = {node.node_id: node.state for node in cluster.details}
     found = await _collect(admin, nodes)
 
     names = [KAFKAS_NAMES.get(name, name) for name in names]
@@ -67,12 +65,12 @@ async def show_settings(admin: Admin, names: Sequence[str], *, shows_defaults: b
             tell(f"note: {note.what}: {note.advice}", err=True)
 
 
-async def _collect(admin: Admin, nodes: Mapping[int, NodeDetails]) -> dict[str, Values]:
+async def _collect(admin: Admin, states: Mapping[int, str]) -> dict[str, Values]:
     reachable = {node.node_id for node in (await admin.describe_cluster()).nodes}
-    answers = await asyncio.gather(*(_ask(admin, node, reachable) for node in nodes.values()))
+    answers = await asyncio.gather(*(_ask(admin, node_id, state, reachable) for node_id, state in states.items()))
 
     found: dict[str, Values] = {}
-    for node_id, configs in zip(nodes, answers, strict=True):
+    for node_id, configs in zip(states, answers, strict=True):
         for config in configs:
             found.setdefault(config.name, {}).setdefault(_node_value(config), []).append(node_id)
 
@@ -81,25 +79,25 @@ async def _collect(admin: Admin, nodes: Mapping[int, NodeDetails]) -> dict[str, 
     return found
 
 
-async def _ask(admin: Admin, node: NodeDetails, reachable: set[int]) -> list[DescribeConfigsResourceResult]:
+async def _ask(admin: Admin, node_id: int, state: str, reachable: set[int]) -> list[Setting]:
     """A node's configs. If it doesn't give them, this says why and returns none."""
-    if node.state not in UP:
-        why = f"it is {node.state}"
-    elif node.node_id not in reachable and len(reachable) > 1:
+    if state not in UP:
+        why = f"it is {state}"
+    elif node_id not in reachable and len(reachable) > 1:
         why = "it lacks the listener that this command uses"
     else:
-        asked = node.node_id if len(reachable) > 1 else None  # the only broker may be a gateway, which forwards
+        asked = node_id if len(reachable) > 1 else None  # the only broker may be a gateway, which forwards
         try:
-            return await described_configs(admin, BROKER, str(node.node_id), asked)
+            return await find_settings(admin, BROKER, str(node_id), asked)
         except ClientError as error:
             why = explained(error)
 
-    tell(f"warning: node {node.node_id} isn't shown: {why}", err=True)
+    tell(f"warning: node {node_id} isn't shown: {why}", err=True)
     return []
 
 
-def _node_value(config: DescribeConfigsResourceResult) -> NodeValue:
-    source = source_text(config.config_source)
+def _node_value(config: Setting) -> NodeValue:
+    source = source_text(config.source)
     own = [synonym for synonym in config.synonyms if synonym.name != CLUSTER_SYNONYM]
     if source == OF_BROKER:
         source = "start settings" if len(own) == len(config.synonyms) else "the cluster's value"

@@ -2,7 +2,7 @@
 
 import re
 
-from walrusmq.client.errors import HINTS, BrokerError, ClientError
+from walrusmq.client.errors import HINTS, NEEDS_WALRUSMQ, BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 
 SAYS_ENOUGH = frozenset(
@@ -58,4 +58,6 @@ def explained(error: ClientError) -> str:
 
 def refusal(code: int, what: str, message: str | None) -> str:
     """Why a broker refused a request: its own words, or else the name of the error."""
+    if message == NEEDS_WALRUSMQ:
+        return "this command needs WalrusMQ, and the broker is another kind, such as Kafka: use that one's tools"
     return message or explained(BrokerError(code, what))

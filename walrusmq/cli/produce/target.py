@@ -184,20 +184,14 @@ class Target:
             return 0
 
     async def _create(self) -> int:
-        """Create the topic with a Metadata request, as producers do, so that auto.create.topics.enable applies."""
-        from walrusmq.client import BrokerError
-        from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+        """Create the topic as producers do, so that auto.create.topics.enable applies."""
+        from walrusmq.client.admin.topic_reports import create_as_producer
 
-        topics = [MetadataRequestTopic(name=self.topic)]
         loop = asyncio.get_running_loop()
         deadline = loop.time() + CREATION_TIMEOUT_S
         while loop.time() < deadline:
-            response = await self._admin.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=True))
-            if partitions := len(response.topics[0].partitions):
+            if partitions := await create_as_producer(self._admin, self.topic):
                 return partitions
-            code = response.topics[0].error_code
-            if code and not (error := BrokerError(code, f"creating topic {self.topic}")).is_retriable:
-                raise error
             await asyncio.sleep(CREATION_CHECK_S)
 
         create = wording.command("topics create", self.topic)

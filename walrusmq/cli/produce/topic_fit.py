@@ -155,14 +155,12 @@ class RetentionWatch:
 
 async def _counts_age_from_writing(admin: Admin) -> bool:
     """False for Kafka, for a cluster that has an older node or holds its level back, and if it can't be asked."""
-    from walrusmq.cli.nodes.listing import walrusmq_cluster
-    from walrusmq.cli.parsing.commands import Failed
-    from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+    from walrusmq.client import BrokerError
+    from walrusmq.client.admin.node_reports import describe_walrusmq
 
     try:
-        request = DescribeClusterRequest(include_details=True, include_copies=True)
-        cluster = await walrusmq_cluster(admin, request=request)
-    except Failed:  # another kind of broker, or the user may not ask
+        cluster = await describe_walrusmq(admin, with_copies=True)
+    except BrokerError:  # another kind of broker, or the user may not ask
         return False
 
     return all(

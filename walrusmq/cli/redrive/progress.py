@@ -7,8 +7,8 @@ from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.redrive.dead_letters import failed_group
 from walrusmq.client import Admin, Record, TopicPartition
 from walrusmq.client.admin import offset_queries
+from walrusmq.protocol.cursors import REDRIVE_CURSOR
 from walrusmq.protocol.dead_letters import MAX_CURSOR_CHARACTERS, RedriveCursor
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 
 LARGEST_OFFSET = 2**63 - 1
 

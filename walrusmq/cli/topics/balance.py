@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
-from walrusmq.cli.nodes.listing import described, walrusmq_nodes
 from walrusmq.cli.parsing.commands import command, in_brokers_words, json_option, show_result, tell
 from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client.errors import BrokerError
@@ -28,13 +27,14 @@ async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, boots
     move when they are spread unevenly. `walrusmq nodes` shows what is still to move.
     """
     from walrusmq.client.admin.admin import Admin
+    from walrusmq.client.admin.node_reports import describe_walrusmq
 
     if bool(topics) == takes_all:
         raise click.UsageError("either name the topics, or give --all")
 
     async with Admin(bootstrap) as admin:
-        await walrusmq_nodes(admin)
-        copies = (await described(admin)).copies
+        with in_brokers_words():
+            copies = (await describe_walrusmq(admin, with_copies=True)).copies
 
         for topic in topics or await admin.list_topics():
             is_automatic = await _release(admin, topic, may_be_pinned=takes_all)
@@ -47,7 +47,7 @@ async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, boots
 
 async def _release(admin: Admin, topic: str, *, may_be_pinned: bool) -> bool:
     """Hand a topic's partitions to the balancer. Returns False if it is pinned. Raises Failed."""
-    await partitions_of(topic, admin, only=0, sealed_segment_limit=0)  # names a topic that doesn't exist
+    await partitions_of(topic, admin, only=0, with_sealed=False)  # names a topic that doesn't exist
     with in_brokers_words():
         try:
             await admin.balance_topic(topic)

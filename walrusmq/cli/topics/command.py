@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
-from walrusmq.cli.output.configs import OF_TOPIC, described_configs, source_text
+from walrusmq.cli.output.configs import OF_TOPIC, source_text
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import is_terminal
 from walrusmq.cli.parsing.commands import Failed, Group, by_name, confirm, json_option, listed, show_result, tell
@@ -245,10 +245,11 @@ async def _topic_details(admin: Admin, topic: TopicDescription, replication: Rep
 
 async def _settings(admin: Admin, topic: str) -> dict[str, Any]:
     """The topic's own configs, and those in effect that delete records. Both are None if the user may not read them."""
+    from walrusmq.client.admin.topic_reports import find_settings
     from walrusmq.client.configs import TOPIC
 
     try:
-        configs = await described_configs(admin, TOPIC, topic)
+        configs = await find_settings(admin, TOPIC, topic)
     except BrokerError as error:
         if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
@@ -256,9 +257,9 @@ async def _settings(admin: Admin, topic: str) -> dict[str, Any]:
         return {"configs": None, "retention": None}
 
     return {
-        "configs": {config.name: config.value for config in configs if source_text(config.config_source) == OF_TOPIC},
+        "configs": {config.name: config.value for config in configs if source_text(config.source) == OF_TOPIC},
         "retention": {
-            config.name: {"value": config.value, "source": source_text(config.config_source)}
+            config.name: {"value": config.value, "source": source_text(config.source)}
             for config in configs
             if config.name in DELETING_CONFIGS and config.value is not None
         },

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Mapping, Sequence
 from walrusmq.cli.output.tables import size_text
 from walrusmq.cli.topics.replicas import Replication, find_replication
 from walrusmq.client.admin.admin import Admin, TopicDescription
+from walrusmq.client.admin.node_reports import find_folders
 from walrusmq.client.admin.offset_queries import find_bounds
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.gaps import count_between
-from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
 HEADINGS = ("TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "REPLICAS")
 NOT_KNOWN = "-"
@@ -54,7 +54,8 @@ async def _count_records(
 
     records: Counter[str] = Counter()
     for where in partitions:
-        gaps = replication[where.topic].gaps.get(where.partition, [])
+        reported = replication[where.topic].reported.get(where.partition)
+        gaps = reported.gaps if reported else []
         records[where.topic] += count_between(bounds[where].start, bounds[where].stop, gaps)
     return records
 
@@ -62,14 +63,13 @@ async def _count_records(
 async def _find_sizes(admin: Admin, replication: Mapping[str, Replication]) -> dict[str, int]:
     """The bytes of all replicas on the disks of the running nodes."""
     nodes = (await admin.describe_cluster()).nodes
-    request = DescribeLogDirsRequest(topics=None)
-    responses = await asyncio.gather(*(admin.ask(request, node=node.node_id) for node in nodes))
-    folders = [folder for response in responses for folder in response.results]
-    if not folders or any(each.error_code for each in responses) or any(each.error_code for each in folders):
+    by_node = await asyncio.gather(*(find_folders(admin, node.node_id, None) for node in nodes))
+    folders = [folder for of_node in by_node for folder in of_node]
+    if not all(by_node) or any(folder.has_failed for folder in folders):
         return {}
 
     sizes = Counter(dict.fromkeys(replication, 0))
     for folder in folders:
-        for topic in folder.topics:
-            sizes[topic.name] += sum(partition.partition_size for partition in topic.partitions)
+        for where, size_bytes in folder.sizes.items():
+            sizes[where.topic] += size_bytes
     return sizes

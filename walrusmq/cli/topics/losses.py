@@ -22,7 +22,6 @@ from walrusmq.cli.topics.setting_effects import (
 )
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.protocol.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
 from walrusmq.runtime.text.shell_commands import command
 from walrusmq.runtime.timing import clocks
 
@@ -127,8 +126,9 @@ async def _find_affected(admin: Admin, change: Change, setting: str) -> list[Top
 
 async def _find_sizes(admin: Admin, topic: str, partitions: list[int]) -> Counter[int]:
     """The bytes of each partition: those on a node's disk, and those of the segments elsewhere. 0 if none says."""
+    from walrusmq.client.admin.node_reports import find_folders
+
     sealed = [segment for segment in await admin.describe_segments(topic) if segment.end_offset is not None]
-    request = DescribeLogDirsRequest(topics=[DescribableLogDirTopic(topic=topic, partitions=partitions)])
 
     sizes: Counter[int] = Counter()
     for node in (await admin.describe_cluster()).nodes:
@@ -136,9 +136,8 @@ async def _find_sizes(admin: Admin, topic: str, partitions: list[int]) -> Counte
         for segment in sealed:
             elsewhere[segment.partition] += 0 if node.node_id in segment.nodes else segment.size_bytes
 
-        folders = (await admin.ask(request, node=node.node_id)).results
-        for part in (part for folder in folders for found in folder.topics for part in found.partitions):
-            index = part.partition_index
-            sizes[index] = max(sizes[index], part.partition_size + elsewhere[index])
+        for folder in await find_folders(admin, node.node_id, {topic: partitions}):
+            for (_, index), size_bytes in folder.sizes.items():
+                sizes[index] = max(sizes[index], size_bytes + elsewhere[index])
 
     return sizes

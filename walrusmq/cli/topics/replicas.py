@@ -12,8 +12,7 @@ from walrusmq.runtime.text.shell_commands import command
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
     from walrusmq.client.admin.descriptions import PartitionDescription
-    from walrusmq.protocol.gaps import Gaps
-    from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsResponsePartition
+    from walrusmq.client.admin.topic_reports import Placement
 
 AUTO: Final = "auto"
 MAX_REPLICAS = 32767
@@ -52,9 +51,7 @@ class Replication:
     requested: int = -1
     """The requested replication factor: 0 for auto, and -1 if the broker doesn't report it."""
     lacking_segments: int = 0
-    gaps: dict[int, Gaps] = field(default_factory=dict)
-    """The skipped offsets of each partition, if they were asked for. They come with the same response."""
-    reported: dict[int, DescribeTopicPartitionsResponsePartition] = field(default_factory=dict)
+    reported: dict[int, Placement] = field(default_factory=dict)
     """Each partition with its real nodes, even through a gateway. It is empty for other brokers."""
 
     def on_real_nodes(self, partition: PartitionDescription) -> PartitionDescription:
@@ -62,9 +59,7 @@ class Replication:
         real = self.reported.get(partition.partition)
         if real is None or len(partition.replicas) > 1:
             return partition
-        return partition._replace(
-            leader=real.leader_id, replicas=tuple(real.replica_nodes), in_sync=tuple(real.isr_nodes)
-        )
+        return partition._replace(leader=real.leader, replicas=tuple(real.replicas), in_sync=tuple(real.in_sync))
 
     @property
     def is_auto(self) -> bool:
@@ -98,43 +93,24 @@ async def find_replication(
     Other brokers only report the number of replicas. A gateway always lists one replica in Metadata, so this asks for
     WalrusMQ's own fields.
     """
-    from walrusmq.client.errors import ConnectError
-    from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
-    from walrusmq.protocol.topic_pages import pages
+    from walrusmq.client.admin.topic_reports import find_placements
 
     found = {
         topic.name: Replication(min((len(partition.replicas) for partition in topic.partitions), default=0))
         for topic in topics
     }
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
-    if with_gaps:
-        request.include_segments = request.include_gaps = True
-        request.sealed_segment_limit = 0
 
-    try:
-        async for topic in pages(request, admin.ask):
-            if topic.name not in found:
-                continue
+    for partition in await find_placements(admin, found, with_gaps=with_gaps):
+        replication = found[partition.topic]
+        if replication.requested < 0 or len(partition.replicas) < replication.count:
+            replication.count = len(partition.replicas)
+            replication.requested = partition.requested_replicas
 
-            replication = found[topic.name or ""]
-            for partition in topic.partitions:
-                if partition.copies < 0:
-                    return found
+        replication.reported[partition.partition] = partition
+        replication.lacking_segments += partition.lacking_segments
+        if len(partition.in_sync) < len(partition.replicas):
+            replication.lacking_segments += 1
 
-                if replication.requested < 0 or len(partition.replica_nodes) < replication.count:
-                    replication.count = len(partition.replica_nodes)
-                    replication.requested = partition.copies
-
-                replication.reported[partition.partition_index] = partition
-                gaps = zip(partition.gap_firsts, partition.gap_ends, strict=False)
-                replication.gaps[partition.partition_index] = list(gaps)
-
-                replication.lacking_segments += partition.segments_lacking_copies
-                if len(partition.isr_nodes) < len(partition.replica_nodes):
-                    replication.lacking_segments += 1
-    except ConnectError as error:
-        if error.reason != ConnectError.VERSION:
-            raise
     return found
 
 

@@ -27,19 +27,19 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
 
     async with Admin(bootstrap) as admin:
         await walrusmq_nodes(admin)
-        present = [described.partition_index for described in await partitions_of(topic, admin, sealed_segment_limit=0)]
+        present = [described.partition for described in await partitions_of(topic, admin, with_sealed=False)]
         requested = present if partition is None else [partition]
         with in_brokers_words():
             problems = await admin.roll_over(topic, partitions=requested, to=to)
-        after = await partitions_of(topic, admin, sealed_segment_limit=0)
+        after = await partitions_of(topic, admin, with_sealed=False)
 
     for described in after:
-        index = described.partition_index
+        index = described.partition
         is_shown = as_json or index not in problems  # programs expect one object for each partition
         if index in requested and is_shown:
             last = described.segments[-1]
-            result = {"topic": topic, "partition": index, "segment": last.segment_id, "leader": last.leader_id}
-            show_result(as_json, result, f"{topic}/{index}: node {last.leader_id} leads segment {last.segment_id}")
+            result = {"topic": topic, "partition": index, "segment": last.number, "leader": last.leader}
+            show_result(as_json, result, f"{topic}/{index}: node {last.leader} leads segment {last.number}")
 
     for index, error in problems.items():
         tell(f"walrusmq rollover: {topic}/{index}: {refusal(error.code, 'refused', error.message)}", err=True)

@@ -40,18 +40,9 @@ class NewTopic(NamedTuple):
 
 async def rehearse_creation(admin: Admin, topic: str) -> NewTopic:
     """Ask what a new topic of this name would get (KIP-525). Nothing is created."""
-    from walrusmq.client.admin.admin import CLUSTER_DEFAULT
-    from walrusmq.client.errors import the_one
-    from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+    from walrusmq.client.admin.topic_reports import find_defaults
 
-    asked = CreatableTopic(name=topic, num_partitions=CLUSTER_DEFAULT, replication_factor=CLUSTER_DEFAULT)
-    response = await admin.ask(CreateTopicsRequest(topics=[asked], validate_only=True))
-    result = the_one(response.topics, f"the defaults of topic {topic}")
-    if result.error_code:
-        return NewTopic(0, {})
-
-    configs = {config.name: config.value for config in result.configs or () if config.value is not None}
-    return NewTopic(max(result.num_partitions, 0), configs)
+    return NewTopic(*await find_defaults(admin, topic))
 
 
 def is_protected(configs: Configs) -> bool:

@@ -1,11 +1,11 @@
 """The admin client's requests for seeing who does what: a group's rebalances, and the nodes' clients."""
 
 import asyncio
-from typing import Any
+from typing import Any, NamedTuple
 
 from walrusmq.client.admin.descriptions import ClientDescription, Rebalance, Writing
 from walrusmq.client.admin.nodes import SERVING, find_details
-from walrusmq.client.errors import BrokerError, check, the_one
+from walrusmq.client.errors import NEEDS_WALRUSMQ, BrokerError, check, the_one
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.acls import full_principal
 from walrusmq.protocol.error_codes import ErrorCode
@@ -14,6 +14,14 @@ from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, 
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 
 MAX_FILTER_LENGTH = 1000
+
+
+class Rates(NamedTuple):
+    """A connection's traffic of the last seconds. Each is None if its node is too old to measure it."""
+
+    requests_per_s: float | None
+    received_bytes_per_s: float | None
+    sent_bytes_per_s: float | None
 
 
 async def list_rebalances(cluster: Cluster, group: str) -> list[Rebalance]:
@@ -41,18 +49,18 @@ async def list_rebalances(cluster: Cluster, group: str) -> list[Rebalance]:
 
 async def find_connections(
     admin: Any, *, topic: str | None, group: str | None, user: str | None, node: int | None
-) -> list[tuple[ClientDescription, ClientConnection]]:
-    """Like `Admin.list_clients`, but with each connection's report, which has its rates."""
+) -> list[tuple[ClientDescription, Rates]]:
+    """Like `Admin.list_clients`, but with each connection's rates."""
     if any(text is not None and not 0 < len(text) <= MAX_FILTER_LENGTH for text in (topic, group, user)):
         raise ValueError(f"a filter must have 1 to {MAX_FILTER_LENGTH} characters")
 
-    async def of_node(node_id: int) -> list[tuple[ClientDescription, ClientConnection]]:
+    async def of_node(node_id: int) -> list[tuple[ClientDescription, Rates]]:
         query = ClientQuery(node_id=node_id, topic=topic or "", group=group or "")
         query.principal = full_principal(user) if user else ""
         found = []
         while True:
             report = await ask_about_clients(admin, query)
-            found += [(_describe_client(node_id, connection), connection) for connection in report.connections]
+            found += [(_describe_client(node_id, connection), _rates(connection)) for connection in report.connections]
             if report.next_after <= query.after:
                 return found
             query.after = report.next_after
@@ -66,6 +74,11 @@ async def serving_nodes(admin: Any) -> list[int]:
     return [node.node_id for node in await find_details(admin._cluster, "listing clients") if node.state in SERVING]
 
 
+async def find_troubles(admin: Any, node: int) -> ClientReport:
+    """What a node has noticed about its clients, for the rules in `walrusmq.findings`."""
+    return await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True))
+
+
 async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
     """Ask a node itself, or through another if it isn't in the metadata. Raises a ClientError."""
     cluster = admin._cluster
@@ -77,8 +90,13 @@ async def ask_about_clients(admin: Any, query: ClientQuery) -> ClientReport:
     )
     check(response.error_code, what, response.error_message)
     if response.clients.node_id == NO_NODE:
-        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "that needs WalrusMQ 0.6 or later")
+        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, NEEDS_WALRUSMQ)
     return response.clients
+
+
+def _rates(found: ClientConnection) -> Rates:
+    rates = found.requests_per_s, found.received_bytes_per_s, found.sent_bytes_per_s
+    return Rates(*(None if rate < 0 else rate for rate in rates))
 
 
 def _describe_client(node_id: int, found: ClientConnection) -> ClientDescription:

@@ -5,7 +5,7 @@ between two nodes or has no leader, and nobody reports an error for it.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -14,7 +14,7 @@ from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.protocol.coverage import Coverage, ListedShards
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+from walrusmq.protocol.messages.list_groups import NOT_STATED, ListGroupsRequest
 from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
@@ -137,6 +137,11 @@ def group_states(groups: dict[str, Any]) -> dict[str, str]:
 def group_protocols(groups: dict[str, Any]) -> dict[str, str]:
     """The protocol of each listed group. Older brokers name none, and have only the classic one."""
     return {name: group.group_type.lower() or "classic" for name, group in groups.items()}
+
+
+def has_idle_times(groups: Iterable[Any]) -> bool:
+    """Whether the brokers have told how long each of these groups has been idle."""
+    return all(group.idle_ms != NOT_STATED for group in groups)
 
 
 def transaction_states(transactions: dict[str, Any]) -> dict[str, str]:

@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 
 from walrusmq.client.configs import BROKER, alter_request
-from walrusmq.client.errors import BrokerError, ConnectError, check, the_one
+from walrusmq.client.errors import NEEDS_WALRUSMQ, BrokerError, ConnectError, check, the_one
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, NodeDetails
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse, NodeDetails
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 SERVING = ("live", "draining")
@@ -26,10 +26,15 @@ async def find_details(cluster: Cluster, what: str) -> list[NodeDetails]:
     """
     request = DescribeClusterRequest(include_details=True)
     response = await cluster.retry(what, lambda: cluster.ask(request))
+    check_details(response, what)
+    return response.details
+
+
+def check_details(response: DescribeClusterResponse, what: str) -> None:
+    """Raise BrokerError unless the response has the details that only WalrusMQ sends."""
     check(response.error_code, what, response.error_message)
     if not response.details:
-        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "that needs WalrusMQ 0.6 or later")
-    return response.details
+        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, NEEDS_WALRUSMQ)
 
 
 async def alter_configs(cluster: Cluster, configs: Mapping[str, str | None], node: int | None) -> None:
@@ -37,7 +42,9 @@ async def alter_configs(cluster: Cluster, configs: Mapping[str, str | None], nod
     what = "changing the setting"
     request = alter_request(BROKER, "" if node is None else str(node), configs)
 
-    await cluster.retry(what, lambda: cluster.refresh(()))
+    if node is not None:
+        await cluster.retry(what, lambda: cluster.refresh(()))
+
     if node is None or len(cluster.metadata.nodes) == 1:  # the only broker may be a gateway, which forwards it
         response = await cluster.ask(request, version=0)
     else:

@@ -181,7 +181,7 @@ async def find_storage(cluster: Cluster, topic: str) -> list[tuple[Segment, bool
         topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
     )
     return [
-        (_segment(part.partition_index, segment), segment.is_stored)
+        (described_segment(part.partition_index, segment), segment.is_stored)
         for part in await _describe(cluster, request)
         for segment in part.segments
     ]
@@ -225,7 +225,8 @@ async def _describe(
             return [partition for topic in topics for partition in topic.partitions]
 
 
-def _segment(partition: int, found: SegmentDetails) -> Segment:
+def described_segment(partition: int, found: SegmentDetails) -> Segment:
+    """A segment of a DescribeTopicPartitions response."""
     end_offset = None if found.end_offset < 0 else found.end_offset
     return Segment(
         partition,

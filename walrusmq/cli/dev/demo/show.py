@@ -16,7 +16,7 @@ from walrusmq.cli.serve.ready_file import JsonFile
 from walrusmq.cli.topics.replicas import find_replication
 from walrusmq.client import Admin, ClientError
 from walrusmq.client.admin import Segment
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+from walrusmq.client.admin.node_reports import count_voters
 from walrusmq.runtime.system import system
 from walrusmq.runtime.timing import clocks
 
@@ -108,8 +108,7 @@ class Show:
 
     async def _set_up(self) -> None:
         async with Admin(self._servers, request_timeout_ms=int(START_TIMEOUT_S * 1000)) as admin:
-            request = DescribeClusterRequest(include_details=True)
-            while sum(node.is_voter for node in (await admin.ask(request)).details) < MIN_NODES:
+            while await count_voters(admin) < MIN_NODES:
                 if clocks.steady_s() - self._began_s > START_TIMEOUT_S:
                     raise Failed(f"the nodes haven't formed a cluster after {START_TIMEOUT_S:.0f} s")
                 await asyncio.sleep(POLL_S)
