@@ -4,7 +4,7 @@ import pytest
 from support.processes.broker_process import free_port
 
 from walrusmq import Admin
-from walrusmq.cli.kafka_tools.clients import ask
+from walrusmq.client.admin.kafka_details import ask
 from walrusmq.kafka_images.commands.kafka_tools import main
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.testing import Broker

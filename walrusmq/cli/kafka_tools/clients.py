@@ -1,4 +1,4 @@
-"""Connects a tool to a cluster: reads the client's properties, waits for a broker, and sends what `Admin` can't."""
+"""Connects a tool to a cluster: reads the client's properties, and waits for a broker."""
 
 import asyncio
 import contextlib
@@ -12,11 +12,8 @@ from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.shown_listings import list_to_show
 from walrusmq.client.admin import listings
-from walrusmq.client.errors import BrokerError, ConnectError, check
-from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.errors import ConnectError
 from walrusmq.client.servers import Servers
-from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.schema import Request
 from walrusmq.runtime.text.saved_text import UnreadableText
 
 if TYPE_CHECKING:
@@ -28,12 +25,6 @@ API_TIMEOUT_MS = 60_000
 CONNECT_AGAIN_S = 0.25
 #: A broker that is starting may cause these failures.
 PASSING_REASONS = (ConnectError.REFUSED, ConnectError.TIMEOUT, ConnectError.LOST, ConnectError.OTHER)
-PASSING_CODES = (
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ErrorCode.NOT_CONTROLLER,
-    ErrorCode.NOT_COORDINATOR,
-)
 
 
 class Properties:
@@ -158,39 +149,6 @@ async def connect_admin(
         yield admin
     finally:
         await admin.close()
-
-
-async def ask[R](admin: Admin, what: str, request: Request[R], results: str | None = None, **route: Any) -> R:
-    """Send a request, with retries. Raises the error of the response, or of an entry in its field ``results``.
-
-    ``route`` says which node to ask, as in `Admin.ask`.
-    """
-    backoff = RequestBackoff(API_TIMEOUT_MS / 2000)
-    while True:
-        try:
-            response = await admin.ask(request, **route)
-            for result in (response, *(getattr(response, results) if results else ())):
-                check(getattr(result, "error_code", 0), what, getattr(result, "error_message", None))
-            return response
-        except (ConnectError, BrokerError) as error:
-            if isinstance(error, BrokerError) and error.code not in PASSING_CODES:
-                raise
-            if "coordinator" in route:
-                admin._cluster.forget_coordinator(route["coordinator"])
-            await backoff.wait(what, error)
-
-
-async def list_all_topics(admin: Admin) -> Mapping[str, Any]:
-    """The metadata of all topics by name, in the broker's order. Unlike `Admin`, it includes the internal ones."""
-    from walrusmq.protocol.messages.metadata import MetadataRequest
-
-    what = "listing topics"
-    backoff = RequestBackoff(API_TIMEOUT_MS / 2000)
-    while True:
-        response = await ask(admin, what, MetadataRequest(topics=None, allow_auto_topic_creation=False))
-        if response.brokers:
-            return {topic.name or "": topic for topic in response.topics}
-        await backoff.wait(what, ConnectError(ConnectError.OTHER, "", "the cluster is starting, or lacks a majority"))
 
 
 async def list_all_groups(admin: Admin) -> Mapping[str, Any]:

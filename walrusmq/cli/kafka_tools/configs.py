@@ -1,22 +1,22 @@
 """``kafka-configs``: describes and changes the settings of topics, brokers and groups, quotas, and SCRAM users."""
 
-import asyncio
 import re
-import secrets
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_topics, list_groups_to_show
+from walrusmq.cli.kafka_tools.clients import connect_admin, list_groups_to_show
 from walrusmq.cli.kafka_tools.flags import Flags, Refused, parse_number, read_entries, tool
 from walrusmq.cli.kafka_tools.java import format_double, in_map_order, print_line
-from walrusmq.client.configs import BROKER, GROUP, TOPIC, alter_request, describe_request
-from walrusmq.client.errors import BrokerError, ConnectError, check
+from walrusmq.client.admin import kafka_details
+from walrusmq.client.configs import BROKER, GROUP, TOPIC
+from walrusmq.client.errors import BrokerError, ConnectError
 from walrusmq.client.metadata import can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SCRAM_MECHANISMS, SINGLE_SALT_BYTES
+from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SCRAM_MECHANISMS
 from walrusmq.runtime.text.properties import unescaped
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
+    from walrusmq.client.admin.topic_reports import Setting, Synonym
 
 type Entity = dict[str, str | None]
 """The name for each entity type. It is empty for the default entity, and None for all entities."""
@@ -43,7 +43,7 @@ FLAGS = {
 
 
 class ResourceKind(NamedTuple):
-    """An entity type that has settings: its number in requests, and the ``config_source`` of its own settings."""
+    """An entity type that has settings: its number in requests, and the source of its own settings."""
 
     number: int
     source: int
@@ -72,8 +72,6 @@ ALL_BROKERS_SOURCE = 3
 QUOTA_TYPES = {"users": "user", "clients": "client-id", "ips": "ip"}
 CLIENT_QUOTAS = ("producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate")
 IP_QUOTAS = ("connection_creation_rate",)
-#: The ways to match a name in DescribeClientQuotas.
-EXACT_NAME, DEFAULT_NAME, ANY_NAME = range(3)
 
 _OUTSIDE_BRACKETS = r"(?=[^\]]*(?:\[|\Z))"
 _CREDENTIAL = re.compile(r"(?:iterations=(-?[0-9]+),)?password=(.+)")
@@ -158,10 +156,10 @@ def _parse_changes(flags: Flags) -> Changes:
 async def _alter(admin: Admin, entity: Entity, changes: Changes) -> None:
     kind, name = next(iter(entity.items()))
     if kind in RESOURCES:
-        request = alter_request(RESOURCES[kind].number, name or "", changes)
-        await ask(admin, "changing settings", request, "responses", node=_node_of(kind, name))
+        await kafka_details.alter_settings(admin, RESOURCES[kind].number, name or "", changes, _node_of(kind, name))
     elif list(entity) == ["users"] and name and changes.keys() <= SCRAM_MECHANISMS.keys():
-        await _alter_credentials(admin, name, changes)
+        parsed = {key: None if text is None else _parse_credential(key, text) for key, text in changes.items()}
+        await kafka_details.alter_credentials(admin, name, parsed)
     else:
         await _alter_quotas(admin, entity, changes)
 
@@ -188,19 +186,19 @@ async def _describe_resources(admin: Admin, kind: str, wanted: str | None, *, sh
         else:
             print_line(f"Default configs for {kind} in the cluster are:")
 
-        request = describe_request(RESOURCES[kind].number, name)
-        request.include_documentation = False
-        request.include_synonyms = True
-        response = await ask(admin, f"describing {kind[:-1]} {name}", request, "results", node=_node_of(kind, name))
+        what = f"describing {kind[:-1]} {name}"
+        settings = await kafka_details.describe_settings(
+            admin, what, RESOURCES[kind].number, name, _node_of(kind, name)
+        )
 
         source = RESOURCES[kind].source if name else ALL_BROKERS_SOURCE
-        for config in sorted(response.results[0].configs, key=lambda config: config.name):
-            if shows_all or config.config_source == source:
+        for config in sorted(settings, key=lambda config: config.name):
+            if shows_all or config.source == source:
                 print_line(_format_config(config))
 
 
-def _format_config(config: Any) -> str:
-    def format_pair(entry: Any) -> str:
+def _format_config(config: Setting) -> str:
+    def format_pair(entry: Setting | Synonym) -> str:
         return f"{entry.name}={'null' if entry.value is None else entry.value}"
 
     synonyms = ", ".join(f"{SOURCES.get(entry.source, 'UNKNOWN')}:{format_pair(entry)}" for entry in config.synonyms)
@@ -208,112 +206,64 @@ def _format_config(config: Any) -> str:
 
 
 async def _list_resources(admin: Admin, kind: str) -> list[str]:
-    from walrusmq.protocol.messages.list_config_resources import ListConfigResourcesRequest
 
     if kind == "topics":
-        return in_map_order(await list_all_topics(admin))
+        return in_map_order(await kafka_details.list_all_topics(admin))
     if kind in ON_ONE_NODE:
         return [*(str(node.node_id) for node in (await admin.describe_cluster()).nodes), ""]
 
     names = in_map_order(await list_groups_to_show(admin)) if kind == "groups" else []
-    request = ListConfigResourcesRequest(resource_types=[RESOURCES[kind].number])
     try:
-        response = await ask(admin, f"listing {kind}", request, version=1)
+        with_settings = await kafka_details.list_resources(admin, f"listing {kind}", RESOURCES[kind].number)
     except (BrokerError, ConnectError) as error:
         is_denied = isinstance(error, BrokerError) and error.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         is_too_old = isinstance(error, ConnectError) and error.reason == ConnectError.VERSION
         if kind == "groups" and (is_denied or is_too_old):
             return names
         raise
-    return list(dict.fromkeys([*names, *(resource.resource_name for resource in response.config_resources)]))
+    return list(dict.fromkeys([*names, *with_settings]))
 
 
-async def _find_quotas(admin: Admin, entity: Entity) -> list[Any]:
-    from walrusmq.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
-
-    request = DescribeClientQuotasRequest(strict=True)
-    for kind, name in entity.items():
-        match_type = {None: ANY_NAME, "": DEFAULT_NAME}.get(name, EXACT_NAME)
-        request.components.append(
-            ComponentData(entity_type=QUOTA_TYPES[kind], match_type=match_type, match=name or None)
-        )
-    return (await ask(admin, "describing quotas", request)).entries or []
+def _as_asked(entity: Entity) -> Entity:
+    return {QUOTA_TYPES[kind]: name for kind, name in entity.items()}
 
 
 async def _describe_quotas(admin: Admin, entity: Entity) -> None:
     titles = {"user": "user-principal", "client-id": "client-id", "ip": "ip"}
-    for entry in await _find_quotas(admin, entity):
-        names = {part.entity_type: part.entity_name for part in entry.entity}
+    for names, values in await kafka_details.find_quotas(admin, _as_asked(entity)):
         owner = ", ".join(
             f"{title} '{names[kind]}'" if names[kind] else f"the default {title}"
             for kind, title in titles.items()
             if kind in names
         )
-
-        values = {quota.key: quota.value for quota in entry.values}
         limits = ", ".join(f"{key}={format_double(values[key])}" for key in in_map_order(values, is_presized=True))
         print_line(f"Quota configs for {owner} are {limits}")
 
 
 async def _alter_quotas(admin: Admin, entity: Entity, changes: Changes) -> None:
-    from walrusmq.protocol.messages.alter_client_quotas import AlterClientQuotasRequest, EntryData, OpData
-    from walrusmq.protocol.messages.describe_client_quotas import EntityData
 
     known = IP_QUOTAS if "ips" in entity else CLIENT_QUOTAS
     if unknown := sorted(changes.keys() - set(known)):
         advice = ". Change the SCRAM credentials of one user in a separate call" if "users" in entity else ""
         raise Refused(f"{', '.join(unknown)} can't be set here: the quotas are {', '.join(known)}{advice}")
 
-    present = {quota.key for entry in await _find_quotas(admin, entity) for quota in entry.values}
+    present = {key for _, values in await kafka_details.find_quotas(admin, _as_asked(entity)) for key in values}
     if missing := [key for key, text in changes.items() if text is None and key not in present]:
         raise Refused(f"{', '.join(missing)} can't be deleted, since it isn't set")
 
-    entry = EntryData()
-    entry.entity = [
-        EntityData(entity_type=QUOTA_TYPES[kind], entity_name=name or None) for kind, name in entity.items()
-    ]
+    limits = {}
     for key, text in changes.items():
         try:
-            entry.ops.append(OpData(key=key, value=0 if text is None else float(text), remove=text is None))
+            limits[key] = None if text is None else float(text)
         except ValueError:
             raise Refused(f"{key} takes a number, not {text!r}") from None
-    await ask(admin, "changing quotas", AlterClientQuotasRequest(entries=[entry]), "entries")
+    await kafka_details.alter_quotas(admin, _as_asked(entity), limits)
 
 
 async def _describe_credentials(admin: Admin, user: str | None) -> None:
-    from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
-
-    request = DescribeUserScramCredentialsRequest(users=None if user is None else [UserName(name=user)])
-    names = {int(mechanism): name for name, mechanism in SCRAM_MECHANISMS.items()}
-    for result in (await ask(admin, "describing users", request)).results:
-        if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
-            continue
-
-        check(result.error_code, f"describing user {result.user}", result.error_message)
-        infos = (f"{names.get(info.mechanism)}=iterations={info.iterations}" for info in result.credential_infos)
-        print_line(f"SCRAM credential configs for user-principal '{result.user}' are {', '.join(infos)}")
-
-
-async def _alter_credentials(admin: Admin, user: str, changes: Changes) -> None:
-    """Change only the named mechanisms. `Admin.set_user` would change both."""
-    from walrusmq.protocol.messages import alter_user_scram_credentials as messages
-
-    request = messages.AlterUserScramCredentialsRequest()
-    for name, text in changes.items():
-        mechanism = SCRAM_MECHANISMS[name]
-        if text is None:
-            request.deletions.append(messages.ScramCredentialDeletion(name=user, mechanism=mechanism))
-            continue
-
-        iterations, password = _parse_credential(name, text)
-        salt = secrets.token_bytes(SINGLE_SALT_BYTES)
-        salted = await asyncio.to_thread(mechanism.hash_password, password, salt, iterations)
-        upsertion = messages.ScramCredentialUpsertion(
-            name=user, mechanism=mechanism, iterations=iterations, salt=salt, salted_password=salted
-        )
-        request.upsertions.append(upsertion)
-
-    await ask(admin, f"changing user {user}", request, "results")
+    for name, mechanisms in (await kafka_details.describe_users(admin, user)).items():
+        infos = ", ".join(f"{mechanism}=iterations={iterations}" for mechanism, iterations in mechanisms.items())
+        print_line(f"SCRAM credential configs for user-principal '{name}' are {infos}")
 
 
 def _parse_credential(mechanism: str, text: str) -> tuple[int, str]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.kafka_tools import offset_resets
-from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_groups, list_all_topics, list_groups_to_show
+from walrusmq.cli.kafka_tools.clients import connect_admin, list_all_groups, list_groups_to_show
 from walrusmq.cli.kafka_tools.flags import Flags, Refused, tool, warn
 from walrusmq.cli.kafka_tools.java import (
     ToolError,
@@ -16,6 +16,7 @@ from walrusmq.cli.kafka_tools.java import (
 )
 from walrusmq.cli.kafka_tools.offset_resets import SCENARIOS, format_row, parse_partitions, print_error, width_of
 from walrusmq.cli.parsing.commands import tell
+from walrusmq.client.admin import kafka_details
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
@@ -173,7 +174,7 @@ def _fit(rows: Sequence[dict[str, object]], title: str, least: int = 15) -> dict
 
 async def _print_offsets(admin: Admin, group: GroupDescription, *, is_verbose: bool) -> None:
     committed = await admin.group_offsets(group.group)
-    epochs = await _fetch_leader_epochs(admin, group.group) if is_verbose else {}
+    epochs = await kafka_details.fetch_leader_epochs(admin, group.group) if is_verbose else {}
 
     owners: list[tuple[TopicPartition, dict[str, object]]] = []
     for member in sorted(group.members, key=lambda member: -len(member.partitions)):
@@ -209,19 +210,6 @@ async def _find_ends(admin: Admin, partitions: list[TopicPartition]) -> dict[Top
     return ends
 
 
-async def _fetch_leader_epochs(admin: Admin, group: str) -> dict[TopicPartition, int]:
-    from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-
-    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
-    response = await ask(admin, f"fetching the offsets of group {group}", request, "groups", coordinator=group)
-    return {
-        TopicPartition(topic.name, found.partition_index): found.committed_leader_epoch
-        for topic in response.groups[0].topics
-        for found in topic.partitions
-        if found.committed_leader_epoch >= 0
-    }
-
-
 async def _print_members(admin: Admin, group: GroupDescription, *, is_verbose: bool) -> None:
     rows: dict[str, dict[str, object]] = {}
     for member in group.members:
@@ -236,7 +224,7 @@ async def _print_members(admin: Admin, group: GroupDescription, *, is_verbose: b
         }
 
     if is_verbose and group.protocol == "consumer":
-        found = await offset_resets.fetch_full_description(admin, group.group)
+        found = await kafka_details.fetch_full_description(admin, group.group)
         for member in found.members:
             target = {topic.topic_name: topic.partitions for topic in member.target_assignment.topic_partitions}
             row = rows.get(member.member_id, {})  # the member may have joined just now
@@ -271,7 +259,7 @@ async def _print_state(admin: Admin, group: GroupDescription, *, is_verbose: boo
         "#MEMBERS": len(group.members),
     }
     if is_verbose and group.protocol == "consumer":
-        found = await offset_resets.fetch_full_description(admin, group.group)
+        found = await kafka_details.fetch_full_description(admin, group.group)
         row |= {"GROUP-EPOCH": found.group_epoch, "TARGET-ASSIGNMENT-EPOCH": found.assignment_epoch}
 
     columns = _fit([row], "GROUP") | _fit([row], "COORDINATOR (ID)", 25) | {"ASSIGNMENT-STRATEGY": 20, "STATE": 20}
@@ -307,7 +295,7 @@ async def _delete(admin: Admin, flags: Flags) -> None:
 
 async def _delete_offsets(admin: Admin, flags: Flags) -> None:
     group = flags.text("--group") or ""
-    topics = await list_all_topics(admin)
+    topics = await kafka_details.list_all_topics(admin)
 
     partitions = []
     unknown = {}
@@ -320,7 +308,7 @@ async def _delete_offsets(admin: Admin, flags: Flags) -> None:
             unknown[TopicPartition(text, -1)] = BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, text)
 
     try:
-        refusals = await _send_offset_deletion(admin, group, partitions)
+        refusals = await kafka_details.delete_offsets(admin, group, dict.fromkeys(partitions))
     except BrokerError as error:
         refusals = dict.fromkeys(partitions, error)
         print_error(format_message(error))
@@ -340,23 +328,3 @@ async def _delete_offsets(admin: Admin, flags: Flags) -> None:
             {"TOPIC": where.topic, "PARTITION": MISSING if where in unknown else where.partition, "STATUS": status}
         )
     _print_table(_fit(rows, "TOPIC") | {"PARTITION": 10, "STATUS": 15}, rows)
-
-
-async def _send_offset_deletion(
-    admin: Admin, group: str, partitions: list[TopicPartition]
-) -> dict[TopicPartition, BrokerError]:
-    """Delete offsets, and return the error of each partition that keeps its offset. Raises the group's error."""
-    from walrusmq.protocol.messages import offset_delete as messages
-
-    request = messages.OffsetDeleteRequest(group_id=group)
-    for name, numbers in by_topic(dict.fromkeys(partitions)).items():
-        parts = [messages.OffsetDeleteRequestPartition(partition_index=number) for number in numbers]
-        request.topics.append(messages.OffsetDeleteRequestTopic(name=name, partitions=parts))
-
-    what = f"deleting offsets of group {group}"
-    return {
-        TopicPartition(topic.name, result.partition_index): BrokerError(result.error_code, what)
-        for topic in (await ask(admin, what, request, coordinator=group)).topics
-        for result in topic.partitions
-        if result.error_code
-    }

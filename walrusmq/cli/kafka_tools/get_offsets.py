@@ -5,15 +5,13 @@ from collections import defaultdict
 from collections.abc import Container
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_topics
+from walrusmq.cli.kafka_tools.clients import connect_admin
 from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number, tool, warn
 from walrusmq.cli.kafka_tools.java import ToolError, compile_topic_filter, explain, print_line
 from walrusmq.cli.parsing.commands import Failed
-from walrusmq.client.admin.offset_queries import CONSUMER
+from walrusmq.client.admin import kafka_details
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from walrusmq.protocol.topic_partition import by_topic
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -67,11 +65,11 @@ async def kafka_get_offsets(flags: Flags) -> None:
 
     async with connect_admin(flags) as admin:
         leaders = {
-            TopicPartition(name, found.partition_index): found.leader_id
-            for name, topic in (await list_all_topics(admin)).items()
+            TopicPartition(name, found.partition): found.leader
+            for name, topic in (await kafka_details.list_all_topics(admin)).items()
             if not (excludes_internal and topic.is_internal)
             for found in topic.partitions
-            if any(found.partition_index in rule.partitions and rule.topics.fullmatch(name) for rule in rules)
+            if any(found.partition in rule.partitions and rule.topics.fullmatch(name) for rule in rules)
         }
         if not leaders:
             raise Failed("no partition matches")
@@ -112,30 +110,19 @@ async def _find_offsets(admin: Admin, leaders: dict[TopicPartition, int], timest
 
     offsets = {}
     for leader, partitions in by_leader.items():
-        request = ListOffsetsRequest(replica_id=CONSUMER)
-        for name, numbers in by_topic(partitions).items():
-            asked = [ListOffsetsPartition(partition_index=number, timestamp=timestamp) for number in numbers]
-            request.topics.append(ListOffsetsTopic(name=name, partitions=asked))
-
-        for topic in (await ask(admin, "finding offsets", request, node=leader)).topics:
-            for result in topic.partitions:
-                where = TopicPartition(topic.name, result.partition_index)
-                offset = await _ask_again(admin, where, timestamp) if result.error_code else result.offset
-                if offset is not None:
-                    offsets[where] = offset
+        for where, answer in (await kafka_details.list_offsets(admin, partitions, timestamp, node=leader)).items():
+            offset = await _ask_again(admin, where, timestamp) if isinstance(answer, BrokerError) else answer
+            if isinstance(offset, BrokerError):
+                warn(f"skipping {where}: {explain(offset)}")
+            else:
+                offsets[where] = offset
     return offsets
 
 
-async def _ask_again(admin: Admin, where: TopicPartition, timestamp: int) -> int | None:
-    """Ask for one partition, whose leader may be moving. Returns None after a warning."""
-    asked = ListOffsetsPartition(partition_index=where.partition, timestamp=timestamp)
-    request = ListOffsetsRequest(replica_id=CONSUMER, topics=[ListOffsetsTopic(name=where.topic, partitions=[asked])])
+async def _ask_again(admin: Admin, where: TopicPartition, timestamp: int) -> int | BrokerError:
+    """Ask for one partition, whose leader may be moving."""
     try:
         await admin.find_offsets(where.topic, partitions=[where.partition])  # this waits for a leader that answers
-        result = (await ask(admin, "finding offsets", request, leader=where)).topics[0].partitions[0]
-        if result.error_code:
-            raise BrokerError(result.error_code, "finding its offset")
+        return (await kafka_details.list_offsets(admin, [where], timestamp, leader=where))[where]
     except BrokerError as error:
-        warn(f"skipping {where}: {explain(error)}")
-        return None
-    return int(result.offset)
+        return error

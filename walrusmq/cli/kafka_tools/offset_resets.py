@@ -5,13 +5,13 @@ import datetime
 import io
 import re
 from collections.abc import Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from walrusmq.cli.kafka_tools.clients import ask
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, warn
 from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, print_line
 from walrusmq.cli.parsing.commands import listed
 from walrusmq.cli.parsing.doubts import Doubts
+from walrusmq.client.admin import kafka_details
 from walrusmq.client.admin.offset_queries import Moment
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
@@ -61,18 +61,10 @@ def parse_partitions(text: str) -> list[TopicPartition]:
     return [TopicPartition(topic, parse_number(f"--topic {topic}:", number, 0)) for number in numbers.split(",")]
 
 
-async def fetch_full_description(admin: Admin, name: str) -> Any:
-    """The description of a group of KIP-848, which has the epochs and the target assignment."""
-    from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-
-    request = ConsumerGroupDescribeRequest(group_ids=[name])
-    return (await ask(admin, f"describing group {name}", request, "groups", coordinator=name)).groups[0]
-
-
 async def describe_consumer_group(admin: Admin, name: str) -> GroupDescription:
     """Describe a group. Raises BrokerError if there is none, and ToolError if it is a share group."""
     if not name:  # `Admin` would say that it doesn't exist, and a reset would then create it
-        await fetch_full_description(admin, name)  # raises the broker's own error
+        await kafka_details.fetch_full_description(admin, name)  # raises the broker's own error
         raise BrokerError(ErrorCode.INVALID_GROUP_ID, "describing a group")
 
     try:

@@ -1,11 +1,12 @@
 """``kafka-topics``: lists, creates, describes, grows and deletes topics."""
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from itertools import batched
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
-from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_topics
+from walrusmq.cli.kafka_tools.clients import connect_admin
 from walrusmq.cli.kafka_tools.flags import Flags, Refused, parse_number, tool, warn
 from walrusmq.cli.kafka_tools.java import (
     ToolError,
@@ -17,11 +18,12 @@ from walrusmq.cli.kafka_tools.java import (
     print_line,
 )
 from walrusmq.cli.parsing.commands import Failed, by_name
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
+from walrusmq.client.admin import kafka_details
+from walrusmq.client.admin.admin import CLUSTER_DEFAULT, Admin, PartitionDescription, TopicDescription
+from walrusmq.client.admin.kafka_details import EligibleLeaders
+from walrusmq.client.admin.topic_reports import Setting
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.protocol.error_codes import ErrorCode
-
-if TYPE_CHECKING:
-    from walrusmq.client.admin.admin import Admin
 
 #: This tool also takes the flags for logins and TLS that our own commands have.
 LOGIN_FLAGS = {flag: details for flag, details in SECURITY_OPTIONS.items() if flag != "--command-config"}
@@ -71,7 +73,7 @@ COLLISION_WARNING = (
     "To avoid issues it is best to use either, but not both."
 )
 DEFAULT_SOURCE = 5
-"""The ``config_source`` of a setting that nobody has set."""
+"""The source of a setting that nobody has set."""
 MAX_REPLICAS = 32_767
 TOPICS_PER_REQUEST = 200
 """A topic's settings take a few kB, so this many keep a response small."""
@@ -110,18 +112,18 @@ def _check_usage(flags: Flags, action: str) -> None:
         flags.require("--partitions")
 
 
-async def _find_topics(admin: Admin, flags: Flags) -> dict[str, Any]:
+async def _find_topics(admin: Admin, flags: Flags) -> dict[str, TopicDescription]:
     """The metadata of the topics that ``--topic`` selects, sorted by name."""
     text = flags.text("--topic")
     pattern = compile_topic_filter(".*" if text is None else text)
     excludes_internal = flags.has("--exclude-internal")
 
-    topics = await list_all_topics(admin)
+    topics = await kafka_details.list_all_topics(admin)
     names = [name for name in sorted(topics) if not (excludes_internal and topics[name].is_internal)]
     return {name: topics[name] for name in names if pattern.fullmatch(name)}
 
 
-async def _find_existing(admin: Admin, flags: Flags) -> dict[str, Any]:
+async def _find_existing(admin: Admin, flags: Flags) -> dict[str, TopicDescription]:
     """Like `_find_topics`, but raises ToolError if none matches, unless ``--if-exists`` was given."""
     topics = await _find_topics(admin, flags)
     if not flags.has("--if-exists") and not topics and (text := flags.text("--topic")):
@@ -134,8 +136,6 @@ async def _list(admin: Admin, flags: Flags) -> None:
 
 
 async def _create(admin: Admin, flags: Flags) -> None:
-    from walrusmq.client.admin.admin import CLUSTER_DEFAULT
-
     name = flags.text("--topic") or ""
     partitions = _read_count(flags, "--partitions")
     factor = _read_count(flags, "--replication-factor")
@@ -151,32 +151,18 @@ async def _create(admin: Admin, flags: Flags) -> None:
         raise ToolError("The partitions must be greater than 0")
 
     try:
-        if assignment:
-            await _create_assigned(admin, name, assignment, configs)
-        else:
-            await admin.create_topic(
-                name,
-                partitions=partitions or CLUSTER_DEFAULT,
-                replication_factor=factor or CLUSTER_DEFAULT,
-                configs=configs,
-            )
+        await admin.create_topic(
+            name,
+            partitions=partitions or CLUSTER_DEFAULT,
+            replication_factor=factor or CLUSTER_DEFAULT,
+            configs=configs,
+            assignment=assignment,
+        )
     except BrokerError as error:
         if not may_exist or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
             raise
     else:
         print_line(f"Created topic {name}.")
-
-
-async def _create_assigned(admin: Admin, name: str, assignment: list[list[int]], configs: dict[str, str]) -> None:
-    from walrusmq.protocol.messages import create_topics as messages
-
-    topic = messages.CreatableTopic(name=name, num_partitions=-1, replication_factor=-1)
-    topic.configs = [messages.CreatableTopicConfig(name=key, value=value) for key, value in configs.items()]
-    topic.assignments = [
-        messages.CreatableReplicaAssignment(partition_index=number, broker_ids=nodes)
-        for number, nodes in enumerate(assignment)
-    ]
-    await ask(admin, f"creating topic {name}", messages.CreateTopicsRequest(topics=[topic]), "topics")
 
 
 def _parse_configs(texts: list[str]) -> dict[str, str]:
@@ -222,24 +208,16 @@ def _parse_assignment(flags: Flags) -> list[list[int]]:
 
 
 async def _alter(admin: Admin, flags: Flags) -> None:
-    from walrusmq.protocol.messages import create_partitions as messages
 
     total = _read_count(flags, "--partitions") or 0
     assignment = _parse_assignment(flags)
 
-    async def grow(name: str, present: int) -> None:
-        if not assignment:
-            await admin.add_partitions(name, total)
-            return
-        added = [messages.CreatePartitionsAssignment(broker_ids=nodes) for nodes in assignment[present:]]
-        topic = messages.CreatePartitionsTopic(name=name, count=total, assignments=added)
-        request = messages.CreatePartitionsRequest(topics=[topic], timeout_ms=30_000)
-        await ask(admin, f"adding partitions to {name}", request, "results")
-
     refusals = []
     for name, topic in (await _find_existing(admin, flags)).items():
         try:
-            await grow(name, len(topic.partitions))
+            await admin.add_partitions(
+                name, total, assignment=assignment[len(topic.partitions) :] if assignment else None
+            )
         except BrokerError as error:
             refusals.append(error)
     if refusals:
@@ -263,7 +241,7 @@ async def _describe(admin: Admin, flags: Flags) -> None:
     page_size = flags.number("--partition-size-limit-per-response", 1)
     topics = await _find_described(admin, flags)
     names = in_map_order(in_map_order(topics, is_presized=True), is_presized=True)
-    moves = await _list_reassignments(admin)
+    moves = await kafka_details.list_reassignments(admin)
 
     for batch in batched(names, TOPICS_PER_REQUEST, strict=False):
         some = {name: topics[name] for name in batch}
@@ -271,7 +249,7 @@ async def _describe(admin: Admin, flags: Flags) -> None:
         partitions = await _describe_partitions(admin, some, page_size)
 
         for name, topic in some.items():
-            rows = [Partition(name, found, moves.get((name, found.partition_index))) for found in partitions[name]]
+            rows = [Partition(name, *each, moves.get((name, each.found.partition))) for each in partitions[name]]
             overrides = _format_overrides(configs[name])
             if not reports and (overrides or not only_overrides):
                 topic_id = f"\tTopicId: {format_uuid(topic.topic_id)}" if any(topic.topic_id) else ""
@@ -279,30 +257,32 @@ async def _describe(admin: Admin, flags: Flags) -> None:
                 print_line(f"Topic: {name}{topic_id}\t{sizes}\tConfigs: {overrides}")
 
             for row in () if only_overrides else rows:
-                if not reports or row.is_in_any(reports, int(configs[name]["min.insync.replicas"].value)):
+                if not reports or row.is_in_any(reports, int(configs[name]["min.insync.replicas"].value or 0)):
                     print_line(str(row))
 
 
+@dataclass(slots=True)
 class Partition:
     """A partition's line in a description. ``move`` is its reassignment, if one is under way."""
 
-    def __init__(self, topic: str, found: Any, move: Any) -> None:
-        self._topic = topic
-        self._found = found
-        self._move = move
+    topic: str
+    found: PartitionDescription
+    eligible: list[int] | None
+    last_eligible: list[int] | None
+    move: Any
 
     @property
     def factor(self) -> int:
         """The replication factor, without the replicas that are being added."""
-        move = self._move
-        if move is not None and {*move.adding_replicas, *move.removing_replicas} & set(self._found.replica_nodes):
+        move = self.move
+        if move is not None and {*move.adding_replicas, *move.removing_replicas} & set(self.found.replicas):
             return len(move.replicas) - len(move.adding_replicas)
-        return len(self._found.replica_nodes)
+        return len(self.found.replicas)
 
     def is_in_any(self, reports: list[str], min_in_sync: int) -> bool:
         """Whether one of these flags of `REPORTS` selects the partition."""
-        in_sync = len(self._found.isr_nodes)
-        has_leader = self._found.leader_id >= 0
+        in_sync = len(self.found.in_sync)
+        has_leader = self.found.leader >= 0
         is_selected = {
             "--under-replicated-partitions": in_sync < self.factor,
             "--under-min-isr-partitions": in_sync < min_in_sync or not has_leader,
@@ -312,97 +292,68 @@ class Partition:
         return any(is_selected[flag] for flag in reports)
 
     def __str__(self) -> str:
-        found = self._found
+        found = self.found
         cells = {
-            "Topic": self._topic,
-            "Partition": found.partition_index,
-            "Leader": found.leader_id if found.leader_id >= 0 else "none",
-            "Replicas": _join(found.replica_nodes),
-            "Isr": _join(found.isr_nodes),
+            "Topic": self.topic,
+            "Partition": found.partition,
+            "Leader": found.leader if found.leader >= 0 else "none",
+            "Replicas": _join(found.replicas),
+            "Isr": _join(found.in_sync),
         }
-        if self._move is not None:
-            cells["Adding Replicas"] = _join(self._move.adding_replicas)
-            cells["Removing Replicas"] = _join(self._move.removing_replicas)
+        if self.move is not None:
+            cells["Adding Replicas"] = _join(self.move.adding_replicas)
+            cells["Removing Replicas"] = _join(self.move.removing_replicas)
 
-        has_elr = hasattr(found, "last_known_elr")
-        cells["Elr"] = _join(found.eligible_leader_replicas or ()) if has_elr else "N/A"
-        cells["LastKnownElr"] = _join(found.last_known_elr or ()) if has_elr else "N/A"
+        cells["Elr"] = "N/A" if self.eligible is None else _join(self.eligible)
+        cells["LastKnownElr"] = "N/A" if self.last_eligible is None else _join(self.last_eligible)
         return "".join(f"\t{title}: {cell}" for title, cell in cells.items())
 
 
-async def _find_described(admin: Admin, flags: Flags) -> dict[str, Any]:
+async def _find_described(admin: Admin, flags: Flags) -> dict[str, TopicDescription]:
     topic_id = flags.text("--topic-id")
     if topic_id is None or topic_id == format_uuid(bytes(16)):
         return await _find_existing(admin, flags)
 
-    topics = await list_all_topics(admin)
+    topics = await kafka_details.list_all_topics(admin)
     found = {name: topic for name, topic in topics.items() if format_uuid(topic.topic_id) == topic_id}
     if not flags.has("--if-exists") and not found:
         raise ToolError(f"TopicId '{topic_id}' does not exist as expected")
     return found
 
 
-async def _describe_configs(admin: Admin, names: Iterable[str], *, are_needed: bool) -> dict[str, dict[str, Any]]:
+async def _describe_configs(admin: Admin, names: Iterable[str], *, are_needed: bool) -> dict[str, dict[str, Setting]]:
     """The settings of each topic. Unless they are needed, a user who may not see them gets only a warning."""
-    from walrusmq.client.configs import TOPIC
-    from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-
-    resources = [
-        DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=None) for name in names
-    ]
-    response = await ask(admin, "describing settings", DescribeConfigsRequest(resources=resources))
-
-    for result in response.results:
-        if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not are_needed:
-            warn(f"the settings of {result.resource_name} are left out: that needs the right DescribeConfigs")
+    configs: dict[str, dict[str, Setting]] = {}
+    for name, found in (await kafka_details.describe_topic_settings(admin, names)).items():
+        if not isinstance(found, BrokerError):
+            configs[name] = {setting.name: setting for setting in found}
+        elif found.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED and not are_needed:
+            warn(f"the settings of {name} are left out: that needs the right DescribeConfigs")
+            configs[name] = {}
         else:
-            check(result.error_code, "describing settings", result.error_message)
-    return {result.resource_name: {config.name: config for config in result.configs} for result in response.results}
+            raise found
+    return configs
 
 
-async def _describe_partitions(admin: Admin, topics: dict[str, Any], page_size: int | None) -> dict[str, list[Any]]:
+async def _describe_partitions(
+    admin: Admin, topics: dict[str, TopicDescription], page_size: int | None
+) -> dict[str, list[EligibleLeaders]]:
     """The partitions of each topic, in their order. Brokers before Kafka 3.8 only have the topics' metadata."""
-    from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
-    from walrusmq.protocol.topic_pages import pages
-
-    what = "describing topics"
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in topics])
-    request.response_partition_limit = page_size or request.response_partition_limit
-    partitions: dict[str, list[Any]] = {name: [] for name in topics}
     try:
-        async for topic in pages(request, lambda page: ask(admin, what, page)):
-            check(topic.error_code, f"topic {topic.name}")
-            partitions[topic.name or ""] += topic.partitions
+        partitions = await kafka_details.describe_partitions(admin, topics, page_size)
     except ConnectError as error:
         if error.reason != ConnectError.VERSION:
             raise
-        partitions = {name: topic.partitions for name, topic in topics.items()}
+        partitions = {name: [*map(EligibleLeaders, topic.partitions)] for name, topic in topics.items()}
 
-    for name, found in partitions.items():
-        if not found:
+    for name in topics:
+        if not partitions.get(name):
             raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name}")
-    return {name: sorted(found, key=lambda part: part.partition_index) for name, found in partitions.items()}
+    return {name: sorted(found, key=lambda each: each.found.partition) for name, found in partitions.items()}
 
 
-async def _list_reassignments(admin: Admin) -> dict[tuple[str, int], Any]:
-    """The reassignments under way. Empty if the user may not see them, or the broker can't list them."""
-    from walrusmq.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-
-    try:
-        response = await admin.ask(ListPartitionReassignmentsRequest())
-    except ConnectError as error:
-        if error.reason != ConnectError.VERSION:
-            raise
-        return {}
-
-    # A cluster with ZooKeeper answers only on its controller.
-    if response.error_code not in (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.NOT_CONTROLLER):
-        check(response.error_code, "listing reassignments", response.error_message)
-    return {(topic.name, move.partition_index): move for topic in response.topics for move in topic.partitions}
-
-
-def _format_overrides(configs: dict[str, Any]) -> str:
-    names = [name for name in in_map_order(configs) if configs[name].config_source != DEFAULT_SOURCE]
+def _format_overrides(configs: dict[str, Setting]) -> str:
+    names = [name for name in in_map_order(configs) if configs[name].source != DEFAULT_SOURCE]
     return ",".join(f"{name}={'null' if configs[name].value is None else configs[name].value}" for name in names)
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
 from typing import Any, Literal
@@ -44,8 +44,17 @@ from walrusmq.client.producer.transaction_requests import TransactionRequests
 from walrusmq.client.records import IsolationLevel
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from walrusmq.protocol.messages.create_partitions import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
+from walrusmq.protocol.messages.create_topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.delete_topics import (
     ERASE,
@@ -232,8 +241,11 @@ class Admin(AsyncioOnly):
         partitions: int = CLUSTER_DEFAULT,
         replication_factor: int = CLUSTER_DEFAULT,
         configs: Mapping[str, str] | None = None,
+        assignment: Sequence[Sequence[int]] = (),
     ) -> None:
         """Create a topic, and wait until it can be used.
+
+        ``assignment`` names the nodes of each partition, in place of ``partitions`` and ``replication_factor``.
 
         To create it only if it is missing, catch BrokerError, and check that ``error.code.name`` is
         ``"TOPIC_ALREADY_EXISTS"``. Unlike a look at `list_topics`, that is safe when several services start at once.
@@ -243,6 +255,10 @@ class Admin(AsyncioOnly):
             num_partitions=partitions,
             replication_factor=replication_factor,
             configs=[CreatableTopicConfig(name=key, value=str(value)) for key, value in (configs or {}).items()],
+            assignments=[
+                CreatableReplicaAssignment(partition_index=index, broker_ids=list(ids))
+                for index, ids in enumerate(assignment)
+            ],
         )
         request = CreateTopicsRequest(topics=[topic], timeout_ms=self._timeout_ms)
         created = await self._change(f"creating topic {name}", request, lambda response: response.topics)
@@ -311,9 +327,15 @@ class Admin(AsyncioOnly):
         return (await deletions.ask_to_undo(self._cluster, f"erasing {topic}", request)).topics
 
     @bounded
-    async def add_partitions(self, name: str, total: int) -> None:
-        """Increase a topic's partition count to ``total``. Keys may go to other partitions from then on."""
+    async def add_partitions(self, name: str, total: int, *, assignment: Sequence[Sequence[int]] | None = None) -> None:
+        """Increase a topic's partition count to ``total``. Keys may go to other partitions from then on.
+
+        ``assignment`` names the nodes of each new partition. By default, the cluster chooses them.
+        """
         topic = CreatePartitionsTopic(name=name, count=total, assignments=None)
+        if assignment is not None:
+            topic.assignments = [CreatePartitionsAssignment(broker_ids=list(ids)) for ids in assignment]
+
         request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms)
         await self._change(f"adding partitions to {name}", request, lambda response: response.results)
         await self._wait_for_leaders(name, total)

@@ -265,18 +265,15 @@ class ClientDescription(NamedTuple):
 
 def described_topic(found: Any) -> TopicDescription:
     """A topic of a Metadata response."""
-    partitions = [
-        PartitionDescription(
-            partition.partition_index,
-            partition.leader_id,
-            partition.leader_epoch,
-            tuple(partition.replica_nodes),
-            tuple(partition.isr_nodes),
-        )
-        for partition in found.partitions
-    ]
-    partitions.sort(key=lambda partition: partition.partition)
+    partitions = sorted(map(described_partition, found.partitions))
     return TopicDescription(found.name, found.topic_id, found.is_internal, tuple(partitions))
+
+
+def described_partition(found: Any) -> PartitionDescription:
+    """A partition of a Metadata or a DescribeTopicPartitions response."""
+    return PartitionDescription(
+        found.partition_index, found.leader_id, found.leader_epoch, tuple(found.replica_nodes), tuple(found.isr_nodes)
+    )
 
 
 def _member(found: Any, protocol_type: str) -> MemberDescription:

@@ -13,7 +13,6 @@ from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.offsets import counting, lookups
 from walrusmq.client.offsets.committed import Commit, fetch_some_committed, send_commit
 from walrusmq.client.offsets.counting import Span as Span
-from walrusmq.client.offsets.lookups import CONSUMER as CONSUMER
 from walrusmq.client.offsets.lookups import Moment as Moment
 from walrusmq.client.offsets.lookups import timestamp_of as timestamp_of
 from walrusmq.client.records import IsolationLevel, Record

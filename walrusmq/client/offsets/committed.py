@@ -122,18 +122,23 @@ async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, 
         check(code, f"committing for group {group} in {TopicPartition(*where)}")
 
 
-async def delete_committed(cluster: Cluster, group: str, partitions: Iterable[TopicPartition]) -> None:
-    """Delete a group's offsets of these partitions. Raises a ClientError."""
+def deletion_request(group: str, partitions: Iterable[TopicPartition]) -> OffsetDeleteRequest:
+    """Ask to delete a group's offsets of these partitions."""
     request = OffsetDeleteRequest(group_id=group)
     for name, numbers in by_topic(partitions).items():
         parts = [OffsetDeleteRequestPartition(partition_index=number) for number in numbers]
         request.topics.append(OffsetDeleteRequestTopic(name=name, partitions=parts))
+    return request
+
+
+async def delete_committed(cluster: Cluster, group: str, partitions: Iterable[TopicPartition]) -> None:
+    """Delete a group's offsets of these partitions. Raises a ClientError."""
 
     def codes(response: OffsetDeleteResponse) -> list[int]:
         return [response.error_code, *(part.error_code for topic in response.topics for part in topic.partitions)]
 
     what = f"deleting offsets of group {group}"
-    response = await cluster.ask_coordinator(group, request, codes)
+    response = await cluster.ask_coordinator(group, deletion_request(group, partitions), codes)
     check(response.error_code, what)
 
     for topic in response.topics:
