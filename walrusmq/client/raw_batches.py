@@ -11,7 +11,7 @@ from functools import partial
 from itertools import batched
 from typing import NamedTuple
 
-from walrusmq.client.admin import listings
+from walrusmq.client.admin import deletions, listings, offset_queries
 from walrusmq.client.admin.admin import Admin
 from walrusmq.client.admin.descriptions import Config, TopicDescription, described_topic
 from walrusmq.client.configs import TOPIC, configs_of
@@ -24,21 +24,18 @@ from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Unreadable, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff as RequestBackoff
-from walrusmq.client.network.cluster import bounded
 from walrusmq.client.offsets.committed import Commit as Commit
-from walrusmq.client.offsets.committed import fetch_some_committed, send_commit
-from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_gaps, find_offsets, find_some_offsets
+from walrusmq.client.offsets.committed import commit, fetch_some_committed
+from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_offsets, find_some_offsets
 from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.gaps import Gaps
-from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.messages.delete_records import DeleteRecordsRequest
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.describe_producers import DescribeProducersRequest, ProducerState, TopicRequest
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
-from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.header import BatchHeader, parse_header
 from walrusmq.protocol.records.record_bytes import unpack
@@ -177,17 +174,14 @@ class RawClient(Admin):
 
     async def delete_before(self, where: TopicPartition, offset: int) -> None:
         """Make a partition begin at an offset. WalrusMQ does so even if it is compacted."""
-        wanted = DeleteRecordsPartition(partition_index=where.partition, offset=offset)
-        topic = DeleteRecordsTopic(name=where.topic, partitions=[wanted])
-        request = DeleteRecordsRequest(
-            topics=[topic], timeout_ms=self._timeout_ms // ATTEMPTS_PER_TIMEOUT, overrides_policy=True
-        )
         what = f"making {where} begin at offset {offset}, which needs the right Delete"
 
         async def attempt() -> None:
             async with self._leader(where) as leader:
-                response = await self._cluster.ask_node(leader, request)
-                check(the_one(the_one(response.topics, what).partitions, what).error_code, what)
+                request = DeleteRecordsRequest(
+                    timeout_ms=self._timeout_ms // ATTEMPTS_PER_TIMEOUT, overrides_policy=True
+                )
+                check((await deletions.ask_leader(self._cluster, leader, request, {where: offset}))[where], what)
 
         await self._cluster.retry(what, attempt, RETRIABLE_CODES)
 
@@ -229,10 +223,7 @@ class RawClient(Admin):
         except ClientError:  # each caller asks again, and gets its own error
             return {}
 
-    @bounded
-    async def gaps(self, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
-        """The offsets of each partition that lie in no segment. Empty with other brokers."""
-        return await find_gaps(self._cluster, topics)
+    gaps = offset_queries.find_gaps
 
     async def configs(self, topic: str) -> dict[str, Config]:
         """A topic's settings. Only the first attempt is shared."""
@@ -286,15 +277,12 @@ class RawClient(Admin):
 
     async def commit(self, group: str, commits: Mapping[TopicPartition, Commit]) -> None:
         """Set the offsets of a group without members, with their texts."""
-        by_text: dict[str, list[tuple[TopicPartition, bytes, int]]] = {}
+        by_text: dict[str, Offsets] = {}
         for where, (offset, text) in commits.items():
-            by_text.setdefault(text, []).append((where, NO_TOPIC_ID, offset))
+            by_text.setdefault(text, {})[where] = offset
 
-        for text, some in by_text.items():
-            request = OffsetCommitRequest(group_id=group, is_reset=True)
-            codes = await send_commit(self._cluster, request, some, None, text)
-            for (where, _, _), code in zip(some, codes, strict=True):
-                check(code, f"committing for group {group} in {where}")
+        for text, offsets in by_text.items():
+            await commit(self._cluster, group, offsets, text)
 
     async def transactional_ids(self) -> dict[int, str]:
         """Those that can be listed now, by their producer ids."""

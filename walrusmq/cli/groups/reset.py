@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +12,7 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.groups.lags import (
     topics_of,
 )
+from walrusmq.cli.groups.reset_places import Before, Chosen, Offsets, Places
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.groups.watch import (
     find_group,
@@ -46,13 +47,8 @@ YEAR_S = 365 * 86_400
 TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 """Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
 MAX_OFFSET_DIGITS = 19
-type Chosen = Mapping[str, Sequence[int] | None]
-"""Partitions by topic. None stands for all of them."""
 
 _WITH_PARTITIONS = re.compile(r"([^:]+):([0-9]{1,9}(?:, ?[0-9]{1,9})*)")
-
-type Before = Mapping[TopicPartition, int | None]
-type After = Mapping[TopicPartition, int]
 
 
 def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment | int | None:
@@ -130,10 +126,11 @@ async def reset(
 
         before = await offsets_of(admin, name, is_shared=is_shared)
         chosen = _choose_partitions(name, topics, partitions, before)
+        places = await Places.find(admin, chosen)
         if isinstance(to, int):
-            to = await _offset_or_time(admin, chosen, to)
+            to = _offset_or_time(places, to)
 
-        after = await _targets(admin, chosen, before, to=to, by=by)
+        after = await _targets(places, before, to=to, by=by)
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
 
@@ -142,14 +139,14 @@ async def reset(
 
         is_live = live and not is_shared
         doubts = Doubts(yes=yes)
-        plan = Plan(name, before, after, firsts=await _places(admin, chosen, "earliest"), is_shared=is_shared)
         if group is None and not before and after:
             tell_of_new_group(name, doubts, is_live=is_live)
         elif before and (new := set(topics_of(after)) - set(topics_of(before))):
             tell(f"Group {name} has no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
 
-        warn_of_missing_place(plan, to, doubts)
-        tell_of_skips(plan)
+        if skipped := places.skipped(before, after):
+            _warn_of_missing_place(after, to, doubts)
+            _tell_of_skips(name, skipped, before, is_shared=is_shared)
         if is_live and members:
             assigned = {where for member in members for where in member.partitions}
             await warn_of_missing_offsets(admin, assigned - {*before, *after}, doubts)
@@ -197,16 +194,23 @@ def _choose_partitions(name: str, topics: Sequence[str], partitions: Sequence[in
     return {**named, **{text: partitions or None for text in requested if ":" not in text}}
 
 
-async def _targets(admin: Admin, chosen: Chosen, before: Before, *, to: Moment | None, by: int | None) -> After:
+async def _targets(places: Places, before: Before, *, to: Moment | None, by: int | None) -> Offsets:
     if to is None:
-        return await _shift_offsets(admin, chosen, before, by or 0)
+        return _keep_in_range(places, await _shift_offsets(places, before, by or 0), f"A move by {by}")
     if isinstance(to, int):
-        return await _near(admin, chosen, to)
+        return _keep_in_range(places, dict.fromkeys(places.ends, to), f"Offset {to}")
 
-    return await _places(admin, chosen, to)
+    return await places.at(to)
 
 
-def _show(name: str, before: Before, after: After, *, dry_run: bool, as_json: bool) -> None:
+def _keep_in_range(places: Places, wanted: Offsets, what: str) -> Offsets:
+    nearest = places.nearest(wanted)
+    if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
+        tell(f"{what} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
+    return nearest
+
+
+def _show(name: str, before: Before, after: Offsets, *, dry_run: bool, as_json: bool) -> None:
     if as_json:
         moves = [{**where._asdict(), "before": before.get(where), "after": after[where]} for where in sorted(after)]
         click.echo(json.dumps({"group": name, "dry_run": dry_run, "partitions": moves}, indent=2))
@@ -240,37 +244,24 @@ async def _describe_group(admin: Admin, name: str) -> GroupDescription | None:
         return None
 
 
-async def _places(admin: Admin, topics: Chosen, at: Moment) -> dict[TopicPartition, int]:
-    found = [await admin.find_offsets(topic, at, partitions=numbers) for topic, numbers in topics.items()]
-    return {where: offset for offsets in found for where, offset in offsets.items()}
-
-
-async def _shift_offsets(
-    admin: Admin, topics: Chosen, before: Mapping[TopicPartition, int | None], by: int
-) -> dict[TopicPartition, int]:
-    """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""
-    first = await _places(admin, topics, "earliest")
-    end = await _places(admin, topics, "latest")
-
-    starts = {where: old for where in end if (old := before.get(where)) is not None}
+async def _shift_offsets(places: Places, before: Before, by: int) -> Offsets:
+    """Shift the committed offsets. A partition that has none is left out."""
+    starts = {where: old for where in places.ends if (old := before.get(where)) is not None}
     if by > 0:
-        starts |= await _next_records(admin, {where: (old, end[where]) for where, old in starts.items()}, by)
+        spans = {where: (old, places.ends[where]) for where, old in starts.items()}
+        starts |= await _next_records(places.admin, spans, by)
         wanted = {where: start + by for where, start in starts.items()}
     else:
-        wanted = await _step_back(admin, starts, -by)
+        wanted = await _step_back(places.admin, starts, -by)
 
-    if unread := ", ".join(str(where) for where in sorted(end.keys() - wanted.keys())):
-        if not wanted or any(topics.values()):
+    if unread := ", ".join(str(where) for where in sorted(places.ends.keys() - wanted.keys())):
+        if not wanted or any(places.chosen.values()):
             raise Failed(f"the group has no offset in {unread} to move from: use --to")
         tell(f"The group has no offset in {unread}, so nothing moves there.", err=True)
-
-    nearest = {where: min(max(offset, first.get(where, 0)), end[where]) for where, offset in wanted.items()}
-    if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
-        tell(f"A move by {by} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
-    return nearest
+    return wanted
 
 
-async def _step_back(admin: Admin, starts: Mapping[TopicPartition, int], count: int) -> dict[TopicPartition, int]:
+async def _step_back(admin: Admin, starts: Mapping[TopicPartition, int], count: int) -> Offsets:
     """The gap after a restore doesn't count."""
     from walrusmq.client.admin.offset_queries import find_gaps
     from walrusmq.protocol.gaps import start_of_last
@@ -279,9 +270,7 @@ async def _step_back(admin: Admin, starts: Mapping[TopicPartition, int], count: 
     return {where: start_of_last(count, start, gaps.get(where, ())) for where, start in starts.items()}
 
 
-async def _next_records(
-    admin: Admin, spans: Mapping[TopicPartition, tuple[int, int]], by: int
-) -> dict[TopicPartition, int]:
+async def _next_records(admin: Admin, spans: Mapping[TopicPartition, tuple[int, int]], by: int) -> Offsets:
     """Where a move forward counts from: a committed offset may be that of a marker, or lie in a gap.
 
     Aborted records count, because some groups read them.
@@ -296,26 +285,15 @@ async def _next_records(
     return stored
 
 
-async def _offset_or_time(admin: Admin, topics: Chosen, number: int) -> int | datetime:
+def _offset_or_time(places: Places, number: int) -> int | datetime:
     """A number is a time if it exceeds every end offset, and looks like a timestamp."""
     timestamp_ms = _as_timestamp_ms(number)
-    if timestamp_ms is None or number <= max((await _places(admin, topics, "latest")).values(), default=0):
+    if timestamp_ms is None or number <= max(places.ends.values(), default=0):
         return number
 
     moment = datetime.fromtimestamp(timestamp_ms / 1000, UTC)
     tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment:%Y-%m-%d %H:%M:%S} UTC.", err=True)
     return moment
-
-
-async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartition, int]:
-    """Clamp ``number`` to each partition's offsets."""
-    first = await _places(admin, topics, "earliest")
-    end = await _places(admin, topics, "latest")
-
-    nearest = {where: min(max(number, first.get(where, 0)), last) for where, last in end.items()}
-    if outside := [str(where) for where in sorted(nearest) if nearest[where] != number]:
-        tell(f"Offset {number} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
-    return nearest
 
 
 def _as_timestamp_ms(number: int) -> int | None:
@@ -325,45 +303,24 @@ def _as_timestamp_ms(number: int) -> int | None:
     return None
 
 
-class Plan(NamedTuple):
-    """A group's offsets before and after a reset. ``firsts`` says where the partitions begin."""
-
-    group: str
-    before: Before
-    after: After
-    firsts: After
-    is_shared: bool
-
-    def skipped(self) -> dict[TopicPartition, int]:
-        """By how many offsets the group passes over stored records, in each partition where it has an offset."""
-        olds = {where: max(old, self.firsts.get(where, 0)) for where, old in self.before.items() if old is not None}
-        return {where: new - olds[where] for where, new in self.after.items() if olds.get(where, new) < new}
-
-
-def warn_of_missing_place(plan: Plan, to: Moment | None, doubts: Doubts) -> None:
+def _warn_of_missing_place(after: Offsets, to: Moment | None, doubts: Doubts) -> None:
     """The end stands in for a place beyond it. That matters only if the group then passes over records."""
-    if not _passes_records(plan):
-        return
-
     if isinstance(to, datetime) and (ahead_s := to.timestamp() - clocks.wall_s()) >= 1:
         advice = "A time without a zone is local: add Z for UTC"
         doubts.add(f"that time is {duration_text(ahead_s)} in the future, so it means the end. {advice}")
-    elif isinstance(to, int) and to > max(plan.after.values()):
+    elif isinstance(to, int) and to > max(after.values()):
         doubts.add(f"no partition has offset {to}, so it means the end: use --to latest for that")
 
 
-def _passes_records(plan: Plan) -> bool:
-    return any(new > max(plan.before.get(where) or 0, plan.firsts[where]) for where, new in plan.after.items())
-
-
-def tell_of_skips(plan: Plan) -> None:
-    """Say how many unread records the group passes over."""
-    if not (skipped := plan.skipped()):
+def _tell_of_skips(name: str, skipped: Offsets, before: Before, *, is_shared: bool) -> None:
+    """Say how many unread records the group passes over, in the partitions where it has an offset."""
+    skipped = {where: count for where, count in skipped.items() if before.get(where) is not None}
+    if not skipped:
         return
 
     records = counted(sum(skipped.values()), "unread record")
-    skip = wording.command("groups skip", plan.group)
-    keeping = "" if plan.is_shared else f". {skip} skips one bad record, and keeps it"
+    skip = wording.command("groups skip", name)
+    keeping = "" if is_shared else f". {skip} skips one bad record, and keeps it"
     tell(f"This skips up to {records}, in {listed(skipped)}{keeping}.", err=True)
 
 

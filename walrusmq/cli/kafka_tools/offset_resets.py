@@ -4,15 +4,15 @@ import csv
 import datetime
 import io
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from walrusmq.cli.groups.reset_places import Offsets, Places
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, warn
 from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, print_line
 from walrusmq.cli.parsing.commands import listed
 from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.client.admin import kafka_details
-from walrusmq.client.admin.offset_queries import Moment
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
@@ -23,8 +23,6 @@ from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
-
-type Offsets = dict[TopicPartition, int]
 
 SCENARIOS = {
     "--to-earliest": "Reset to the first record.",
@@ -133,46 +131,62 @@ async def _plan(admin: Admin, flags: Flags, group: str, scenario: str, doubts: D
     """The new offsets of a group."""
     if scenario == "--from-file":
         wanted = _read_plan(flags, group)
-        offsets = await _clamp(admin, wanted)
-        await _warn_of_skips(admin, group, {where: at for where, at in offsets.items() if at < wanted[where]}, doubts)
+        places = await Places.find(admin, by_topic(wanted))
+        offsets = _keep_in_range(places, wanted)
+        await _warn_of_skips(places, group, {where: at for where, at in offsets.items() if at < wanted[where]}, doubts)
         return offsets
 
     partitions = await _select_partitions(admin, flags, group)
-    if scenario in ("--to-earliest", "--to-latest"):
-        return await _find_offsets(admin, partitions, scenario.removeprefix("--to-"))
+    if scenario in ("--to-current", "--shift-by"):
+        return await _plan_from_committed(admin, flags, group, scenario, partitions)
 
-    if scenario in ("--to-datetime", "--by-duration"):
-        time_ms = _parse_time_ms(scenario, flags.text(scenario) or "")
-        offsets = await _find_at_time(admin, partitions, time_ms)
-        await _warn_of_skips(admin, group, offsets if time_ms >= clocks.wall_ms() + 1000 else {}, doubts)
-        return offsets
-
+    places = await Places.find(admin, by_topic(partitions))
+    is_beyond = False
     if scenario == "--to-offset":
         number = flags.number(scenario, -MAX_LONG, MAX_LONG) or 0
-        offsets = await _clamp(admin, dict.fromkeys(partitions, number))
-        await _warn_of_skips(admin, group, offsets if number > max(offsets.values(), default=0) else {}, doubts)
-        return offsets
+        offsets = _keep_in_range(places, dict.fromkeys(partitions, number))
+        is_beyond = number > max(offsets.values(), default=0)
+    elif scenario in ("--to-datetime", "--by-duration"):
+        time_ms = _parse_time_ms(scenario, flags.text(scenario) or "")
+        offsets = await places.at(max(time_ms, 0))
+        is_beyond = time_ms >= clocks.wall_ms() + 1000
+        for topic, index in in_map_order(where for where in partitions if offsets[where] >= places.ends[where]):
+            print_line(f"\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known offset.")
+    else:
+        offsets = await places.at(scenario.removeprefix("--to-"))
 
+    offsets = {where: offsets[where] for where in partitions}
+    await _warn_of_skips(places, group, offsets if is_beyond else {}, doubts)
+    return offsets
+
+
+async def _plan_from_committed(
+    admin: Admin, flags: Flags, group: str, scenario: str, partitions: list[TopicPartition]
+) -> Offsets:
     committed = await admin.group_offsets(group)
     missing = [where for where in partitions if where not in committed]
     if scenario == "--to-current":
-        committed |= await _find_offsets(admin, missing, "latest")
+        committed |= (await Places.find(admin, by_topic(missing))).ends
         return {where: committed[where] for where in partitions}
 
     if missing:
         raise Refused(f"{missing[0]} can't be shifted, since group {group} has no offset for it")
     shift = flags.number(scenario, -MAX_LONG, MAX_LONG) or 0
-    return await _clamp(admin, {where: committed[where] + shift for where in partitions})
+    places = await Places.find(admin, by_topic(partitions))
+    return _keep_in_range(places, {where: committed[where] + shift for where in partitions})
 
 
-async def _warn_of_skips(admin: Admin, group: str, ends: Offsets, doubts: Doubts) -> None:
+def _keep_in_range(places: Places, wanted: Offsets) -> Offsets:
+    offsets = places.nearest(wanted)
+    for where, offset in offsets.items():
+        if offset != wanted[where]:
+            warn(f"{where} has no offset {wanted[where]}, so it gets {offset}")
+    return offsets
+
+
+async def _warn_of_skips(places: Places, group: str, ends: Offsets, doubts: Doubts) -> None:
     """``ends`` has the partitions whose end stands in for a place beyond it."""
-    if not ends:
-        return
-
-    committed = await admin.group_offsets(group)
-    firsts = await _find_offsets(admin, ends, "earliest")
-    if skipped := [where for where, end in ends.items() if end > max(committed.get(where, 0), firsts[where])]:
+    if ends and (skipped := places.skipped(await places.admin.group_offsets(group), ends)):
         doubts.add(
             f"the place is beyond the end of {listed(skipped)}, so group {group} skips all unread records there: "
             "use --to-latest for that"
@@ -195,34 +209,6 @@ async def _select_partitions(admin: Admin, flags: Flags, group: str) -> list[Top
     if missing:
         raise ToolError(f'The partitions "{",".join(missing)}" do not exist')
     return partitions
-
-
-async def _find_offsets(admin: Admin, partitions: Collection[TopicPartition], moment: Moment) -> Offsets:
-    found: Offsets = {}
-    for topic, numbers in by_topic(partitions).items():
-        found |= await admin.find_offsets(topic, moment, partitions=numbers)
-    return {where: found[where] for where in partitions}
-
-
-async def _find_at_time(admin: Admin, partitions: Collection[TopicPartition], time_ms: int) -> Offsets:
-    offsets = await _find_offsets(admin, partitions, max(time_ms, 0))
-    ends = await _find_offsets(admin, partitions, "latest")
-
-    for topic, number in in_map_order(where for where in partitions if offsets[where] == ends[where]):
-        print_line(f"\nWarn: Partition {number} from topic {topic} is empty. Falling back to latest known offset.")
-    return offsets
-
-
-async def _clamp(admin: Admin, wanted: Offsets) -> Offsets:
-    """Move each offset that lies outside its partition to the nearest end."""
-    starts = await _find_offsets(admin, wanted, "earliest")
-    ends = await _find_offsets(admin, wanted, "latest")
-
-    offsets = {where: min(max(offset, starts[where]), ends[where]) for where, offset in wanted.items()}
-    for where, offset in offsets.items():
-        if offset != wanted[where]:
-            warn(f"{where} has no offset {wanted[where]}, so it gets {offset}")
-    return offsets
 
 
 def _parse_time_ms(flag: str, text: str) -> int:

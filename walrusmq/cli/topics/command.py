@@ -89,28 +89,21 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
 
     A terminal also gets how many offsets they use, their size on all disks, and their replicas.
     """
-    from walrusmq.cli.topics.listing import HEADINGS, detailed_rows
+    from walrusmq.cli.topics import listing
     from walrusmq.client.admin.admin import Admin
 
+    for_tables = listing.FOR_TERMINALS if is_terminal() and not quiet else listing.FOR_PIPES
+    columns = listing.FOR_JSON if as_json else for_tables
     async with Admin(bootstrap) as admin:
-        found = await admin.describe_topics()
-        replication = await find_replication(admin, found) if as_json else {}
-        is_for_people = is_terminal() and not (as_json or quiet)
-        details = await detailed_rows(admin, found) if found and is_for_people else []
+        rows = await listing.find_rows(admin, columns)
 
     if as_json:
-        rows = [
-            {"topic": topic.name, "partitions": len(topic.partitions), "replicas": replication[topic.name].count}
-            for topic in found
-        ]
         click.echo(json.dumps(rows, indent=2))
     elif quiet:
-        for topic in found:
-            tell(topic.name)
-    elif details:
-        show_table(HEADINGS, details)
-    elif found:
-        show_table(("TOPIC", "PARTITIONS"), [(topic.name, str(len(topic.partitions))) for topic in found])
+        for row in rows:
+            tell(row["topic"])
+    elif rows:
+        show_table([column.upper() for column in columns], [listing.cells_of(row) for row in rows])
     else:
         tell("There are no topics. Create one: `walrusmq topics create NAME`", err=True)
 

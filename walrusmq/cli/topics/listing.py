@@ -1,8 +1,9 @@
-"""The table that ``walrusmq topics list`` shows on a terminal. Each request covers all topics."""
+"""The rows of ``walrusmq topics list``. Each request covers all topics."""
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
 
 from walrusmq.cli.output.tables import size_text
 from walrusmq.cli.topics.replicas import Replication, find_replication
@@ -13,28 +14,38 @@ from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.gaps import count_between
 
-HEADINGS = ("TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "REPLICAS")
+FOR_PIPES = ("topic", "partitions")
+FOR_JSON = ("topic", "partitions", "replicas")
+FOR_TERMINALS = ("topic", "partitions", "offsets", "size", "replicas")
+FORMATS: dict[str, Callable[[Any], str]] = {"offsets": "{:,}".format, "size": size_text}
 NOT_KNOWN = "-"
 #: A node that doesn't answer delays the list by no more than this.
 DETAILS_TIMEOUT_S = 5.0
 
 
-async def detailed_rows(admin: Admin, topics: Sequence[TopicDescription]) -> list[tuple[str, ...]]:
-    """A row for each topic. A figure is left out if a node or a permission is missing for it."""
-    replication = await find_replication(admin, topics, with_gaps=True)
-    records, sizes = await asyncio.gather(
-        _if_available(_count_records(admin, topics, replication)), _if_available(_find_sizes(admin, replication))
-    )
-    return [
-        (
-            topic.name,
-            str(len(topic.partitions)),
-            f"{records[topic.name]:,}" if topic.name in records else NOT_KNOWN,
-            size_text(sizes[topic.name]) if topic.name in sizes else NOT_KNOWN,
-            str(replication[topic.name].count),
-        )
-        for topic in topics
-    ]
+async def find_rows(admin: Admin, columns: Sequence[str]) -> list[dict[str, Any]]:
+    """A row for each topic. Only these columns are asked for. A figure is None if a node or a permission is missing."""
+    topics = await admin.describe_topics()
+    figures: dict[str, Mapping[str, object]] = {
+        "topic": {topic.name: topic.name for topic in topics},
+        "partitions": {topic.name: len(topic.partitions) for topic in topics},
+    }
+
+    if topics and "replicas" in columns:
+        replication = await find_replication(admin, topics, with_gaps="offsets" in columns)
+        figures["replicas"] = {name: each.count for name, each in replication.items()}
+        if "offsets" in columns:
+            figures["offsets"], figures["size"] = await asyncio.gather(
+                _if_available(_count_records(admin, topics, replication)),
+                _if_available(_find_sizes(admin, replication)),
+            )
+
+    return [{column: figures[column].get(topic.name) for column in columns} for topic in topics]
+
+
+def cells_of(row: Mapping[str, Any]) -> list[str]:
+    """A row as the texts of a table."""
+    return [NOT_KNOWN if value is None else FORMATS.get(column, str)(value) for column, value in row.items()]
 
 
 async def _if_available(figures: Awaitable[dict[str, int]]) -> dict[str, int]:

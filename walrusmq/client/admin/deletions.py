@@ -31,7 +31,9 @@ async def delete_records(cluster: Cluster, starts: Mapping[TopicPartition, int])
             by_leader[await cluster.leader(*where)].append(where)
 
         for leader, partitions in by_leader.items():
-            codes = await _ask_leader(cluster, leader, {where: pending[where] for where in partitions})
+            request = DeleteRecordsRequest(timeout_ms=DELETE_TIMEOUT_S * 1000)
+            some = {where: pending[where] for where in partitions}
+            codes = await ask_leader(cluster, leader, request, some, wait_s=DELETE_TIMEOUT_S)
             for where in partitions:
                 if not codes[where]:
                     del pending[where]
@@ -46,16 +48,17 @@ async def delete_records(cluster: Cluster, starts: Mapping[TopicPartition, int])
         raise
 
 
-async def _ask_leader(cluster: Cluster, leader: int, starts: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
-    """Returns the error code of each partition."""
-    request = DeleteRecordsRequest(timeout_ms=DELETE_TIMEOUT_S * 1000)
+async def ask_leader(
+    cluster: Cluster, leader: int, request: DeleteRecordsRequest, starts: dict[TopicPartition, int], wait_s: float = 0
+) -> dict[TopicPartition, int]:
+    """Fill a request with new first offsets, and send it. Returns the error code of each partition."""
     for topic, numbers in by_topic(starts).items():
         partitions = [
             DeleteRecordsPartition(partition_index=at, offset=starts[TopicPartition(topic, at)]) for at in numbers
         ]
         request.topics.append(DeleteRecordsTopic(name=topic, partitions=partitions))
 
-    response = await cluster.ask_node(leader, request, wait_s=DELETE_TIMEOUT_S)
+    response = await cluster.ask_node(leader, request, wait_s=wait_s)
     codes = {
         (topic.name, each.partition_index): each.error_code for topic in response.topics for each in topic.partitions
     }

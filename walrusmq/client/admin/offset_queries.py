@@ -7,18 +7,17 @@ from typing import Any
 
 from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.consumer.positions import Position
-from walrusmq.client.errors import BrokerError, ClientError, check
-from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.cluster import Cluster, bounded
-from walrusmq.client.offsets import counting, lookups
-from walrusmq.client.offsets.committed import Commit, fetch_some_committed, send_commit
+from walrusmq.client.offsets import committed, counting, lookups
+from walrusmq.client.offsets.committed import Commit, fetch_some_committed
 from walrusmq.client.offsets.counting import Span as Span
 from walrusmq.client.offsets.lookups import Moment as Moment
 from walrusmq.client.offsets.lookups import timestamp_of as timestamp_of
 from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.gaps import Gaps
-from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest
 
 COMMITTED = isolation_of("read_committed")
 GROUPS_PER_LIMIT = 16
@@ -108,6 +107,4 @@ async def fetch_commits(admin: Any, group: str) -> dict[TopicPartition, Commit]:
 
 async def commit(admin: Any, group: str, where: TopicPartition, offset: int, text: str) -> None:
     """Store an offset with a text, for a group without members. Raises a ClientError."""
-    request = OffsetCommitRequest(group_id=group)
-    (code,) = await send_commit(admin._cluster, request, [(where, NO_TOPIC_ID, offset)], None, text)
-    check(code, f"committing for group {group} in {where}")
+    await committed.commit(admin._cluster, group, {where: offset}, text, is_reset=False)

@@ -75,7 +75,7 @@ async def find_placements(admin: Admin, topics: Collection[str], *, with_gaps: b
         async for topic in pages(request, admin.ask):
             if any(partition.copies < 0 for partition in topic.partitions):
                 break
-            if topic.name in topics:
+            if topic.name is not None and topic.name in topics:
                 found += [_placement(topic.name, partition) for partition in topic.partitions]
     except ConnectError as error:
         if error.reason != ConnectError.VERSION:

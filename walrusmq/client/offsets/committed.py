@@ -114,10 +114,12 @@ async def _fetch(cluster: Cluster, asked: OffsetFetchRequestGroup, *, require_st
     return result
 
 
-async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:
+async def commit(
+    cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int], text: str = "", *, is_reset: bool = True
+) -> None:
     """Commit offsets for an empty group, without joining it. Raises a ClientError."""
     commits = [(where, NO_TOPIC_ID, offset) for where, offset in offsets.items()]
-    codes = await send_commit(cluster, OffsetCommitRequest(group_id=group, is_reset=True), commits, None)
+    codes = await send_commit(cluster, OffsetCommitRequest(group_id=group, is_reset=is_reset), commits, None, text)
     for where, code in zip(offsets, codes, strict=True):
         check(code, f"committing for group {group} in {TopicPartition(*where)}")
 
