@@ -85,6 +85,15 @@ def test_check_names_who_is_in_the_way_and_writes_nothing(source, target, copier
     assert copier("t", "--verify")[1].endswith("you can switch now\n")
 
 
+def test_the_check_advises_no_switch_once_the_topics_are_promoted(source, target, copier):
+    send(source, "abc")
+    copier("t", "--promote")
+    assert copier("t", "--verify")[1].endswith("\nalready switched\n")
+
+    send(source, "d")
+    assert copier("t", "--verify")[1].endswith("\nalready switched, but with 1 difference\n")
+
+
 def test_groups_move_one_at_a_time_and_are_then_left_alone(source, target, copier):
     send(source, "abcde")
     for group in ("first", "second"):

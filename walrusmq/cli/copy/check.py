@@ -7,6 +7,7 @@ import click
 
 from walrusmq.cli.copy.groups import GroupReport
 from walrusmq.cli.copy.inspection import recent_clients
+from walrusmq.cli.copy.states import Stage
 from walrusmq.cli.copy.transfer import Transfer
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import tell
@@ -59,7 +60,12 @@ async def check(transfer: Transfer) -> bool:
         tell(f"note: {line}")
     for line in progress.differences:
         tell(f"difference: {line}")
-    tell("you can switch now" if is_ready else f"don't switch yet: {counted(len(progress.differences), 'difference')}")
+
+    differences = counted(len(progress.differences), "difference")
+    if transfer.reports and all(report.state == Stage.PROMOTED for report in transfer.reports):
+        tell("already switched" if is_ready else f"already switched, but with {differences}")
+    else:
+        tell("you can switch now" if is_ready else f"don't switch yet: {differences}")
     return is_ready
 
 
