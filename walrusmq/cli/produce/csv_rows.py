@@ -3,6 +3,7 @@
 import csv
 import re
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from typing import NoReturn
 
 from walrusmq.cli.produce import csv_conflicts
@@ -39,6 +40,93 @@ NO_QUOTES = ". If quotes are just text, add --no-quotes"
 _DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?')
 
 
+@dataclass(slots=True)
+class HeldLines:
+    """The first lines, which are held back until the layout is known."""
+
+    sample: Lines = field(default_factory=list)
+    above: Lines = field(default_factory=list)
+    """The first lines above the given header."""
+    skipped: Lines = field(default_factory=list)
+    """The skipped lines among the sample. They are followed once the delimiter is known."""
+    lines_with_text: int = 0
+    sample_characters: int = 0
+    skipped_characters: int = 0
+    is_explained: bool = False
+    """Whether the user has been told why the rows wait."""
+    is_released: bool = False
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the sample has to do."""
+        return self.lines_with_text >= SAMPLE_LINES or self.sample_characters > MAX_ROW_CHARACTERS
+
+    def add(self, number: int, line: str) -> None:
+        """Add a line to the sample."""
+        self.sample.append((number, line))
+        self.lines_with_text += bool(line.strip(DELIMITERS + " \r\n"))
+        self.sample_characters += len(line) + SAMPLE_LINES  # empty lines take room too
+
+    def add_above(self, number: int, line: str) -> None:
+        """Keep a line above the header, if there is room."""
+        if len(self.above) < SAMPLE_LINES and len(line) <= MAX_ROW_CHARACTERS // SAMPLE_LINES:
+            self.above.append((number, line))
+
+    def add_skipped(self, number: int, line: str) -> None:
+        """Keep a skipped line, if there is room."""
+        if self.skipped_characters <= MAX_ROW_CHARACTERS:
+            self.skipped.append((number, line))
+            self.skipped_characters += len(line) + SAMPLE_LINES
+
+
+class Splitter:
+    """Splits rows into cells. ``check_joined`` gets the first and the last line of each row that has several."""
+
+    def __init__(self, check_joined: Callable[[str, str], None]) -> None:
+        self.begun: list[str] = []
+        """The lines of a row whose quoted cell goes on."""
+        self._characters = 0
+        self._check_joined = check_joined
+        self._unsplit: list[str] = []
+        """The text that ``_reader`` reads next."""
+        self._reader: Iterator[list[str]] = iter(())
+
+    def use(self, delimiter: str, quoting: Quoting, *, skips_spaces: bool) -> None:
+        """Split the next rows in this way."""
+        lines = iter(self._unsplit.pop, None)
+        self._reader = csv.reader(
+            lines, delimiter=delimiter, quoting=quoting, skipinitialspace=skips_spaces, strict=True
+        )
+
+    def cells(self, row_line: int, line: str) -> list[str] | None:
+        """Add a line to the row that begins in ``row_line``. Returns None while a quoted cell goes on."""
+        self._characters += len(line) + 1
+        if self._characters > MAX_ROW_CHARACTERS:
+            raise UnreadableText(f"line {row_line} begins a row of more than {MAX_ROW_CHARACTERS >> 20} MiB")
+
+        # With a quote before it, a further line shows by itself whether it ends the row.
+        cells = self._split(row_line, '"' + line if self.begun else line)
+        if cells is None:
+            self.begun.append(line)
+            return None
+
+        if self.begun:
+            self._check_joined(self.begun[0], line)
+            cells = self._split(row_line, "".join([*self.begun, line]))
+            self.begun.clear()
+        self._characters = 0
+        return cells
+
+    def _split(self, row_line: int, text: str) -> list[str] | None:
+        self._unsplit.append(text)
+        try:
+            return next(self._reader)
+        except IndexError:  # it has asked for a further line
+            return None
+        except csv.Error:
+            raise UnreadableText(f"line {row_line} has text after a closing quote{NO_QUOTES}") from None
+
+
 class CsvReader:
     """Reads rows. ``header_line`` and ``delimiter`` are found unless they are given.
 
@@ -66,22 +154,10 @@ class CsvReader:
         self._new_names = new_names
         self._quoting: Quoting = csv.QUOTE_NONE if has_quotes is False else csv.QUOTE_MINIMAL
 
-        self._sample: list[tuple[int, str]] | None = []
-        self._above: Lines = []
-        """The first lines above the given header."""
-        self._skipped: Lines = []
-        """The skipped lines among the sample. They are followed once the delimiter is known."""
-        self._held_characters = 0
+        self._held = HeldLines()
         self._is_header_after_skip = False
         self._skipped_quotes = csv_conflicts.SkippedQuotes(note)
-        self._has_told_of_sample = False
-        self._sampled_lines = 0
-        self._sampled_characters = 0
-        self._unsplit: list[str] = []
-        """The text that ``_splitter`` reads next."""
-        self._splitter: Iterator[list[str]] = iter(())
-        self._begun: list[str] = []
-        self._begun_characters = 0
+        self._splitter = Splitter(self._check_joined_lines)
         self._ending = ""
         """The last character of the latest row."""
         self._cut_line = 0
@@ -115,19 +191,16 @@ class CsvReader:
         except UnicodeDecodeError:
             raise UnreadableText(f"line {number} {undecodable()}") from None
 
-        if self._sample is None:
+        if self._held.is_released:
             return self._rows(number, line)
 
         if number < (self._header_line or 0):
-            if len(self._above) < SAMPLE_LINES and len(line) <= MAX_ROW_CHARACTERS // SAMPLE_LINES:
-                self._above.append((number, line))
+            self._held.add_above(number, line)
         elif number == 1 and (declared := _DECLARED_DELIMITER.fullmatch(line.rstrip("\r\n"))):
             self._delimiter = self._delimiter or declared[1]
-        elif self._sample or line.strip():
-            self._sample.append((number, line))
-            self._sampled_lines += bool(line.strip(DELIMITERS + " \r\n"))
-            self._sampled_characters += len(line) + SAMPLE_LINES  # empty lines take room too
-            if self._sampled_lines >= SAMPLE_LINES or self._sampled_characters > MAX_ROW_CHARACTERS:
+        elif self._held.sample or line.strip():
+            self._held.add(number, line)
+            if self._held.is_full:
                 return self._read_sample()
         return ()
 
@@ -138,14 +211,13 @@ class CsvReader:
             self._note(warning(f"{cause}: count all lines for --header-line, or use 0 to send rows without a header"))
 
         line = content.decode(errors="replace")
-        if self._sample is None:
+        if self._held.is_released:
             self._follow_skipped(number, line)
-        elif self._held_characters <= MAX_ROW_CHARACTERS:
-            self._skipped.append((number, line))
-            self._held_characters += len(line) + SAMPLE_LINES
+        else:
+            self._held.add_skipped(number, line)
 
     def _follow_skipped(self, number: int, line: str) -> None:
-        if self._begun:
+        if self._splitter.begun:
             self._skipped_quotes.warn(self.line, "all of them")
             return
 
@@ -155,14 +227,14 @@ class CsvReader:
 
     def release(self) -> Iterator[list[str]]:
         """The input has paused. Yield the sample's rows if more lines wouldn't change how they are read."""
-        has_rows = self._sampled_lines > (self._header_line != 0)
-        if self._sample is None or not has_rows:
+        has_rows = self._held.lines_with_text > (self._header_line != 0)
+        if self._held.is_released or not has_rows:
             return
 
-        if self._is_layout_known(self._sample):
+        if self._is_layout_known(self._held.sample):
             yield from self._read_sample()
-        elif not self._has_told_of_sample:
-            self._has_told_of_sample = True
+        elif not self._held.is_explained:
+            self._held.is_explained = True
             self._note(
                 f"The rows are held back until their layout is clear, or {SAMPLE_LINES} lines have come. "
                 "With --delimiter and --header-line, each is sent as it comes."
@@ -183,7 +255,7 @@ class CsvReader:
         """Yield the remaining rows. Raises UnreadableText."""
         yield from self._read_sample()
 
-        if self._begun:
+        if self._splitter.begun:
             raise UnreadableText(f"line {self.line} has a quote that is never closed{NO_QUOTES}")
         if self._title_line and not self._has_rows:
             raise UnreadableText(f"line {self._title_line} looks like a title, and no rows follow: add --header-line")
@@ -199,11 +271,11 @@ class CsvReader:
         raise UnreadableText(f"line {line} looks like a row of totals or a footer: {advice}")
 
     def _read_sample(self) -> Iterator[list[str]]:
-        if self._sample is None:
+        if self._held.is_released:
             return
 
-        sample = self._sample
-        self._sample = None
+        sample = self._held.sample
+        self._held.is_released = True
         if self._is_delimiter_given and self._delimiter:
             csv_conflicts.check_delimiter(
                 self._delimiter, sample, self._quoting, self._note, has_header_line=self._header_line is not None
@@ -215,8 +287,8 @@ class CsvReader:
         if self._start.may_be_split_at_spaces() and not self._is_delimiter_given:
             csv_conflicts.check_spaces(sample, self._quoting, self._note)
 
-        skipped = dict(self._skipped)
-        for number, line in sorted([*sample, *self._skipped]):
+        skipped = dict(self._held.skipped)
+        for number, line in sorted([*sample, *self._held.skipped]):
             if number in skipped:
                 self._follow_skipped(number, line)
             else:
@@ -226,7 +298,9 @@ class CsvReader:
         if self._skipped_quotes.open_line:
             self._skipped_quotes.check(number, line, self._delimiter or ",")
 
-        cells = self._cells(number, line)
+        if not self._splitter.begun:
+            self.line = number
+        cells = self._splitter.cells(self.line, line)
         if cells is None:
             return ()
         if not self._is_usual(cells):
@@ -338,48 +412,13 @@ class CsvReader:
             yield self.columns.fit(held)
         self._footer.clear()
 
-    def _cells(self, number: int, line: str) -> list[str] | None:
-        """None while a quoted cell goes on."""
-        if not self._begun:
-            self.line = number
-            self._begun_characters = 0
-
-        self._begun_characters += len(line) + 1
-        if self._begun_characters > MAX_ROW_CHARACTERS:
-            raise UnreadableText(f"line {self.line} begins a row of more than {MAX_ROW_CHARACTERS >> 20} MiB")
-
-        # With a quote before it, a further line shows by itself whether it ends the row.
-        cells = self._split('"' + line if self._begun else line)
-        if cells is None:
-            self._begun.append(line)
-        elif self._begun:
-            self._check_joined_lines(line)
-            cells = self._split("".join([*self._begun, line]))
-            self._begun.clear()
-        return cells
-
     def _open_splitter(self) -> None:
-        self._splitter = csv.reader(
-            iter(self._unsplit.pop, None),
-            delimiter=self._delimiter or ",",
-            quoting=self._quoting,
-            skipinitialspace=self._has_spaces,
-            strict=True,
-        )
+        self._splitter.use(self._delimiter or ",", self._quoting, skips_spaces=self._has_spaces)
 
-    def _split(self, text: str) -> list[str] | None:
-        self._unsplit.append(text)
-        try:
-            return next(self._splitter)
-        except IndexError:  # it has asked for a further line
-            return None
-        except csv.Error:
-            raise UnreadableText(f"line {self.line} has text after a closing quote{NO_QUOTES}") from None
-
-    def _check_joined_lines(self, last: str) -> None:
+    def _check_joined_lines(self, first: str, last: str) -> None:
         """Many programs write TSV without quotes. A cell that happens to begin with one would swallow rows."""
         tabs = len(self._names) - 1
-        if self._may_lack_quotes and self._begun[0].count("\t") == last.count("\t") == tabs:
+        if self._may_lack_quotes and first.count("\t") == last.count("\t") == tabs:
             raise UnreadableText(
                 f"line {self.line} has a quote that joins it with the next rows: "
                 "add --no-quotes if quotes are just text, or --quotes if a cell has several lines"
@@ -430,8 +469,8 @@ class CsvReader:
             self._note(f"Line {self.line} is the header ({shown(names[0])}, ...). The text above it isn't sent.")
 
     def _compare_header_with_options(self, names: list[str]) -> None:
-        if self._above:
-            above = Sample(self._above, self._delimiter or ",", self._quoting)
+        if self._held.above:
+            above = Sample(self._held.above, self._delimiter or ",", self._quoting)
             csv_conflicts.check_lines_above(self.line, names, above, self._note)
 
         if given := self._new_names.in_order:
