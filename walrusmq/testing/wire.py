@@ -44,7 +44,7 @@ class OverTheWire(Contents):
         """Create a topic, which can be used at once. Raises BrokerError."""
         named = plain_configs(name, configs)
         given = {"partitions": partitions, "replication_factor": replication_factor}
-        counts = {name: count for name, count in given.items() if count is not None}
+        counts: dict[str, Any] = {name: count for name, count in given.items() if count is not None}
 
         async def create(admin: Admin) -> None:
             await admin.create_topic(name, configs=named, **counts)
