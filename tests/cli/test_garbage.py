@@ -3,8 +3,8 @@
 import gc
 
 from walrusmq.cli import main
-from walrusmq.cli.nodes import listing
 from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.admin import node_reports
 
 
 def test_a_command_collects_garbage_while_it_talks_to_a_broker(walrus, monkeypatch):
@@ -14,6 +14,6 @@ def test_a_command_collects_garbage_while_it_talks_to_a_broker(walrus, monkeypat
         seen.append(gc.isenabled())
         raise Failed("that is all")
 
-    monkeypatch.setattr(listing, "described", note_the_collector)
+    monkeypatch.setattr(node_reports, "describe_any_cluster", note_the_collector)
     assert main(["nodes", "--bootstrap", walrus.bootstrap_servers]) == 1
     assert seen == [True]
