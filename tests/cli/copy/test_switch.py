@@ -16,9 +16,9 @@ from walrusmq.cli import main
 from walrusmq.cli.copy import sides
 from walrusmq.cli.copy.sides import Side
 from walrusmq.client import TopicPartition
-from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets import lookups
 from walrusmq.client.offsets.committed import Commit
+from walrusmq.client.servers import Servers
 
 pytestmark = pytest.mark.slow
 
@@ -83,6 +83,15 @@ def test_check_names_who_is_in_the_way_and_writes_nothing(source, target, copier
 
     eventually(lambda: copier.check("t")["is_ready"])
     assert copier("t", "--verify")[1].endswith("you can switch now\n")
+
+
+def test_the_check_advises_no_switch_once_the_topics_are_promoted(source, target, copier):
+    send(source, "abc")
+    copier("t", "--promote")
+    assert copier("t", "--verify")[1].endswith("\nalready switched\n")
+
+    send(source, "d")
+    assert copier("t", "--verify")[1].endswith("\nalready switched, but with 1 difference\n")
 
 
 def test_groups_move_one_at_a_time_and_are_then_left_alone(source, target, copier):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
-from walrusmq.cli.output.configs import OF_TOPIC, described_configs, source_text
+from walrusmq.cli.output.configs import OF_TOPIC, source_text
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import is_terminal
 from walrusmq.cli.parsing.commands import Failed, Group, by_name, confirm, json_option, listed, show_result, tell
@@ -31,7 +31,7 @@ from walrusmq.cli.topics.setting_effects import (
 )
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.servers import Servers
+from walrusmq.client.servers import Servers
 from walrusmq.findings.mirrors import in_words
 from walrusmq.protocol import mirrors
 from walrusmq.protocol.error_codes import ErrorCode
@@ -89,28 +89,21 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
 
     A terminal also gets how many offsets they use, their size on all disks, and their replicas.
     """
-    from walrusmq.cli.topics.listing import HEADINGS, detailed_rows
+    from walrusmq.cli.topics import listing
     from walrusmq.client.admin.admin import Admin
 
+    for_tables = listing.FOR_TERMINALS if is_terminal() and not quiet else listing.FOR_PIPES
+    columns = listing.FOR_JSON if as_json else for_tables
     async with Admin(bootstrap) as admin:
-        found = await admin.describe_topics()
-        replication = await find_replication(admin, found) if as_json else {}
-        is_for_people = is_terminal() and not (as_json or quiet)
-        details = await detailed_rows(admin, found) if found and is_for_people else []
+        rows = await listing.find_rows(admin, columns)
 
     if as_json:
-        rows = [
-            {"topic": topic.name, "partitions": len(topic.partitions), "replicas": replication[topic.name].count}
-            for topic in found
-        ]
         click.echo(json.dumps(rows, indent=2))
     elif quiet:
-        for topic in found:
-            tell(topic.name)
-    elif details:
-        show_table(HEADINGS, details)
-    elif found:
-        show_table(("TOPIC", "PARTITIONS"), [(topic.name, str(len(topic.partitions))) for topic in found])
+        for row in rows:
+            tell(row["topic"])
+    elif rows:
+        show_table([column.upper() for column in columns], [listing.cells_of(row) for row in rows])
     else:
         tell("There are no topics. Create one: `walrusmq topics create NAME`", err=True)
 
@@ -245,10 +238,11 @@ async def _topic_details(admin: Admin, topic: TopicDescription, replication: Rep
 
 async def _settings(admin: Admin, topic: str) -> dict[str, Any]:
     """The topic's own configs, and those in effect that delete records. Both are None if the user may not read them."""
+    from walrusmq.client.admin.topic_reports import find_settings
     from walrusmq.client.configs import TOPIC
 
     try:
-        configs = await described_configs(admin, TOPIC, topic)
+        configs = await find_settings(admin, TOPIC, topic)
     except BrokerError as error:
         if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
@@ -256,9 +250,9 @@ async def _settings(admin: Admin, topic: str) -> dict[str, Any]:
         return {"configs": None, "retention": None}
 
     return {
-        "configs": {config.name: config.value for config in configs if source_text(config.config_source) == OF_TOPIC},
+        "configs": {config.name: config.value for config in configs if source_text(config.source) == OF_TOPIC},
         "retention": {
-            config.name: {"value": config.value, "source": source_text(config.config_source)}
+            config.name: {"value": config.value, "source": source_text(config.source)}
             for config in configs
             if config.name in DELETING_CONFIGS and config.value is not None
         },

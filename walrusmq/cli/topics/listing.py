@@ -1,40 +1,51 @@
-"""The table that ``walrusmq topics list`` shows on a terminal. Each request covers all topics."""
+"""The rows of ``walrusmq topics list``. Each request covers all topics."""
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
 
 from walrusmq.cli.output.tables import size_text
 from walrusmq.cli.topics.replicas import Replication, find_replication
 from walrusmq.client.admin.admin import Admin, TopicDescription
+from walrusmq.client.admin.node_reports import find_folders
 from walrusmq.client.admin.offset_queries import find_bounds
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.gaps import count_between
-from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
-HEADINGS = ("TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "REPLICAS")
+FOR_PIPES = ("topic", "partitions")
+FOR_JSON = ("topic", "partitions", "replicas")
+FOR_TERMINALS = ("topic", "partitions", "offsets", "size", "replicas")
+FORMATS: dict[str, Callable[[Any], str]] = {"offsets": "{:,}".format, "size": size_text}
 NOT_KNOWN = "-"
 #: A node that doesn't answer delays the list by no more than this.
 DETAILS_TIMEOUT_S = 5.0
 
 
-async def detailed_rows(admin: Admin, topics: Sequence[TopicDescription]) -> list[tuple[str, ...]]:
-    """A row for each topic. A figure is left out if a node or a permission is missing for it."""
-    replication = await find_replication(admin, topics, with_gaps=True)
-    records, sizes = await asyncio.gather(
-        _if_available(_count_records(admin, topics, replication)), _if_available(_find_sizes(admin, replication))
-    )
-    return [
-        (
-            topic.name,
-            str(len(topic.partitions)),
-            f"{records[topic.name]:,}" if topic.name in records else NOT_KNOWN,
-            size_text(sizes[topic.name]) if topic.name in sizes else NOT_KNOWN,
-            str(replication[topic.name].count),
-        )
-        for topic in topics
-    ]
+async def find_rows(admin: Admin, columns: Sequence[str]) -> list[dict[str, Any]]:
+    """A row for each topic. Only these columns are asked for. A figure is None if a node or a permission is missing."""
+    topics = await admin.describe_topics()
+    figures: dict[str, Mapping[str, object]] = {
+        "topic": {topic.name: topic.name for topic in topics},
+        "partitions": {topic.name: len(topic.partitions) for topic in topics},
+    }
+
+    if topics and "replicas" in columns:
+        replication = await find_replication(admin, topics, with_gaps="offsets" in columns)
+        figures["replicas"] = {name: each.count for name, each in replication.items()}
+        if "offsets" in columns:
+            figures["offsets"], figures["size"] = await asyncio.gather(
+                _if_available(_count_records(admin, topics, replication)),
+                _if_available(_find_sizes(admin, replication)),
+            )
+
+    return [{column: figures[column].get(topic.name) for column in columns} for topic in topics]
+
+
+def cells_of(row: Mapping[str, Any]) -> list[str]:
+    """A row as the texts of a table."""
+    return [NOT_KNOWN if value is None else FORMATS.get(column, str)(value) for column, value in row.items()]
 
 
 async def _if_available(figures: Awaitable[dict[str, int]]) -> dict[str, int]:
@@ -54,7 +65,8 @@ async def _count_records(
 
     records: Counter[str] = Counter()
     for where in partitions:
-        gaps = replication[where.topic].gaps.get(where.partition, [])
+        reported = replication[where.topic].reported.get(where.partition)
+        gaps = reported.gaps if reported else []
         records[where.topic] += count_between(bounds[where].start, bounds[where].stop, gaps)
     return records
 
@@ -62,14 +74,13 @@ async def _count_records(
 async def _find_sizes(admin: Admin, replication: Mapping[str, Replication]) -> dict[str, int]:
     """The bytes of all replicas on the disks of the running nodes."""
     nodes = (await admin.describe_cluster()).nodes
-    request = DescribeLogDirsRequest(topics=None)
-    responses = await asyncio.gather(*(admin.ask(request, node=node.node_id) for node in nodes))
-    folders = [folder for response in responses for folder in response.results]
-    if not folders or any(each.error_code for each in responses) or any(each.error_code for each in folders):
+    by_node = await asyncio.gather(*(find_folders(admin, node.node_id, None) for node in nodes))
+    folders = [folder for of_node in by_node for folder in of_node]
+    if not all(by_node) or any(folder.has_failed for folder in folders):
         return {}
 
     sizes = Counter(dict.fromkeys(replication, 0))
     for folder in folders:
-        for topic in folder.topics:
-            sizes[topic.name] += sum(partition.partition_size for partition in topic.partitions)
+        for where, size_bytes in folder.sizes.items():
+            sizes[where.topic] += size_bytes
     return sizes
