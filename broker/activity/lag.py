@@ -17,6 +17,7 @@ from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.findings.applications import behind
 from walrusmq.findings.lags import Lag, Work
+from walrusmq.protocol.cursors import REDRIVE_CURSOR
 from walrusmq.protocol.gaps import count_between, joined
 from walrusmq.protocol.lag import BEHIND_S, is_dropped, total_lag, unread_span
 from walrusmq.protocol.messages.internal.describe_activity import (
@@ -26,7 +27,6 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     QueueOutcomes,
     ShareOffsets,
 )
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.groups")

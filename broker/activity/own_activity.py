@@ -12,6 +12,7 @@ from walrusmq.broker.activity.record_times import describe_record_times
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal
 from walrusmq.protocol.coverage import ListedShards
+from walrusmq.protocol.cursors import REDRIVE_CURSOR
 from walrusmq.protocol.dead_letters import RedriveCursor
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.gaps import count_between
@@ -36,7 +37,6 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesRequest,
     DescribeRecordTimesResponse,
 )
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.background import import_missing
 

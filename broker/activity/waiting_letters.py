@@ -6,8 +6,8 @@ from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.lag import least_lag
 from walrusmq.broker.metadata.dead_letter_topics import holds_dead_letters
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.protocol.cursors import REDRIVE_CURSOR
 from walrusmq.protocol.messages.internal.describe_activity import GroupOffsets
-from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing.time_slicer import Steps
 
 

@@ -39,6 +39,7 @@ from walrusmq.broker.groups.share.share_records import StoredShareGroup
 from walrusmq.broker.groups.silent_members import SilentMembers
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.restore_points import is_hidden
+from walrusmq.protocol.cursors import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.dead_letters import RedriveCursor
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
@@ -55,7 +56,6 @@ from walrusmq.protocol.messages.group_records import (
     ResetFenceKey,
     SilentMembersKey,
 )
-from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.limits.bounded_dict import BoundedDict

@@ -1,8 +1,5 @@
 """OffsetCommit: store a group's offsets."""
 
-from walrusmq.protocol.cursors import CURSOR_METADATA as CURSOR_METADATA
-from walrusmq.protocol.cursors import GET_CURSOR as GET_CURSOR
-from walrusmq.protocol.cursors import REDRIVE_CURSOR as REDRIVE_CURSOR
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct

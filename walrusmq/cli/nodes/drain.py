@@ -10,12 +10,8 @@ import click
 
 from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.parsing.commands import Failed, in_brokers_words, show_result
+from walrusmq.client.admin.topic_reports import find_led, has_handed_over
 from walrusmq.findings.cluster import UP
-from walrusmq.protocol.messages.describe_topic_partitions import (
-    DescribeTopicPartitionsRequest,
-    TopicRequest,
-)
-from walrusmq.protocol.topic_pages import pages
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing.backoff import Backoff
 
@@ -23,13 +19,9 @@ if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
 SETTING = "node.draining"
-COORDINATORS_TOPICS = ("__consumer_offsets", "__transaction_state")
 RETRY_S = 1.0
 LONGEST_RETRY_S = 8.0
 POLL_S = 0.1
-
-type Partition = tuple[str, int]
-"""A topic and a partition number."""
 
 
 async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: int, as_json: bool) -> None:
@@ -46,7 +38,8 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: in
             async for problem in _move_partitions(node_id, admin, as_json=as_json):
                 waits_for = problem
             waits_for = "it is still copying committed offsets to the others"
-            await _wait_for_offsets(node_id, admin)
+            while not await has_handed_over(admin, node_id):  # noqa: ASYNC110 (it asks the cluster)
+                await asyncio.sleep(POLL_S)
     except TimeoutError:
         if not limit.expired():
             raise
@@ -66,7 +59,7 @@ async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> Asyn
     attempts = 0
     backoff = Backoff(RETRY_S, LONGEST_RETRY_S)
 
-    while leaving := await _led_by(node_id, admin):
+    while leaving := await find_led(admin, node_id):
         if len(leaving) != shown:
             shown = len(leaving)
             click.echo(f"node {node_id} is handing over {counted(shown, 'partition')}", err=as_json)
@@ -92,24 +85,6 @@ async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> Asyn
                 yield str(error)
 
 
-async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
-    """Wait until the new coordinators have all committed offsets and transaction states that the node has."""
-    while True:
-        topics = [TopicRequest(name=name) for name in COORDINATORS_TOPICS]
-        request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
-        partitions = [partition async for topic in pages(request, admin.ask) for partition in topic.partitions]
-
-        held = [
-            (partition.leader_id, segment.members)
-            for partition in partitions
-            for segment in partition.segments
-            if segment.size_bytes
-        ]
-        if all(leader in members for leader, members in held if node_id in members):
-            return
-        await asyncio.sleep(POLL_S)
-
-
 async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> None:
     """Change the setting on the node itself: no other node accepts it. Raises Failed."""
     nodes = await walrusmq_nodes(admin)
@@ -123,17 +98,3 @@ async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> Non
 
     with in_brokers_words():
         await admin.alter_node_configs({SETTING: "true" if is_draining else None}, node=node_id)
-
-
-async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
-    """The partitions that a node leads.
-
-    The request asks for segments, because only then does a gateway reveal the real leaders.
-    """
-    request = DescribeTopicPartitionsRequest(topics=[], include_segments=True, sealed_segment_limit=0)
-    return {
-        (topic.name or "", partition.partition_index)
-        async for topic in pages(request, admin.ask)
-        for partition in topic.partitions
-        if partition.leader_id == node_id
-    }

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from walrusmq.client.admin.admin import CLUSTER_DEFAULT, Admin
 from walrusmq.client.configs import describe_request
 from walrusmq.client.errors import BrokerError, ConnectError, check, the_one
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.lookups import Segment, described_segment
 from walrusmq.protocol.gaps import Gaps
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
@@ -24,6 +25,7 @@ from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequest
 from walrusmq.protocol.topic_pages import SEALED_PER_PAGE, pages
 
 MAX_INDEX = 2**31 - 1
+COORDINATORS_TOPICS = ("__consumer_offsets", "__transaction_state")
 
 
 class Placement(NamedTuple):
@@ -118,6 +120,30 @@ def _placement(topic: str, found: DescribeTopicPartitionsResponsePartition) -> P
         gaps=list(zip(found.gap_firsts, found.gap_ends, strict=False)),
         segments=[described_segment(found.partition_index, segment) for segment in found.segments],
         stored={segment.segment_id for segment in found.segments if segment.is_stored},
+    )
+
+
+async def find_led(admin: Admin, node: int) -> set[TopicPartition]:
+    """The partitions that a node leads. A gateway reveals the real leaders only to a request for segments."""
+    request = DescribeTopicPartitionsRequest(topics=[], include_segments=True, sealed_segment_limit=0)
+    return {
+        TopicPartition(topic.name or "", partition.partition_index)
+        async for topic in pages(request, admin.ask)
+        for partition in topic.partitions
+        if partition.leader_id == node
+    }
+
+
+async def has_handed_over(admin: Admin, node: int) -> bool:
+    """Whether the coordinators have all committed offsets and transaction states that a node has."""
+    topics = [TopicRequest(name=name) for name in COORDINATORS_TOPICS]
+    request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
+    partitions = [partition async for topic in pages(request, admin.ask) for partition in topic.partitions]
+    return all(
+        partition.leader_id in segment.members
+        for partition in partitions
+        for segment in partition.segments
+        if segment.size_bytes and node in segment.members
     )
 
 
