@@ -17,6 +17,7 @@ from support.wire.reading import only_partition
 from walrusmq.cli.produce.deliveries import sending
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, ShareConsumer
+from walrusmq.client.bulk_producer import BulkProducer
 
 pytestmark = pytest.mark.slow
 
@@ -96,7 +97,7 @@ async def test_a_slow_link_slows_a_producer_down_and_fails_no_record(world: Time
     began_s = world.now_s
 
     if way == "command":
-        async with sending(Producer(address, compression_type=None), "t", "line") as deliveries:
+        async with sending(BulkProducer(address, compression_type=None), "t", "line") as deliveries:
             for number in range(BULK_RECORDS):
                 await deliveries.send(number, InputRecord(key=None, value=VALUE))
     else:
