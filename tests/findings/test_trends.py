@@ -375,7 +375,7 @@ async def test_a_rate_goes_with_its_offsets(tmp_path, monkeypatch, forget):
 
 @pytest.mark.parametrize(("reason", "is_told"), [(ConnectError.VERSION, False), (ConnectError.REFUSED, True)])
 async def test_an_unknown_heading_is_reported_unless_the_broker_never_tells(capsys, reason, is_told):
-    async def refuse(_):
+    async def refuse(_, **_options):
         raise ConnectError(reason, "", "asking")
 
     assert await find_outlook(SimpleNamespace(ask=refuse), "g") == Outlook()
