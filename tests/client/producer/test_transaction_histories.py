@@ -200,10 +200,12 @@ class History:
     async def lose_commits(self):
         """For so long that the producers give up, and mostly until the payer has looked for its payment in vain."""
         after = self.chance.choice(["request", "request", "append"])
-        with self.cluster.drop_connection("EndTxn", after=after, times=None), pytest.MonkeyPatch.context() as patch:
+        loss = self.cluster.drop_connection("EndTxn", after=after, times=None)
+        with loss, pytest.MonkeyPatch.context() as patch:
             for producer in self.producers.values():
                 patch.setattr(producer._accumulator, "timeout_s", 0.1)
             self.pays_again.clear()
+            await until(lambda: loss.used, PROCESS_PATIENCE_S)
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.pays_again.wait(), 1.5 if after == "request" else 0.3)
 
