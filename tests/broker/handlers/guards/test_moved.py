@@ -22,7 +22,7 @@ from walrusmq.broker.gateway.listener import FORWARDED
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import SHORT_ELEMENTS
-from walrusmq.cli.kafka_tools import clients as kafka_tools
+from walrusmq.client.admin import kafka_details
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
@@ -400,4 +400,4 @@ async def test_kafkas_tools_find_a_moved_coordinator_even_if_nothing_is_forwarde
     async with moving_groups(tmp_path) as (nodes, admin):
         await admin.group_offsets("b")
         await move(nodes, 2)
-        assert (await kafka_tools.ask(admin, "deleting offsets", request, coordinator="b")).error_code == 0
+        assert (await kafka_details.ask(admin, "deleting offsets", request, coordinator="b")).error_code == 0
