@@ -128,6 +128,7 @@ def slow_text(pattern, methods):
     return None
 
 
+@pytest.mark.soak
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # the check is on CPU time, and there are hundreds of patterns
 def test_no_pattern_is_slow_on_repeated_text(patterns):

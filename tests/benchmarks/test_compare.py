@@ -122,6 +122,7 @@ def test_the_everyday_load_gives_the_figures_of_its_rows():
     assert 0 < figure["delay_p50_ms"] <= figure["delay_p99_ms"]
 
 
+@pytest.mark.soak
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_each_habit_gives_the_figure_of_its_row():

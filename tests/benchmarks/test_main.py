@@ -25,6 +25,7 @@ FEW = (
 )
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("only", [FEW, pytest.param("", marks=pytest.mark.alone)], ids=["few", "all"])
 def test_a_small_run_measures_each_figure_on_its_own_broker(tmp_path: Path, only: str) -> None:
     out = tmp_path / "figures.json"

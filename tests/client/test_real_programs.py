@@ -121,6 +121,7 @@ app.worker_main(["worker", "-c", "1", "--max-tasks-per-child", "1", "--without-m
 """
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(400)
 def test_a_service_with_slow_concurrent_handlers_passes_the_crash_test(walrus):
     walrus.create_topic("orders", partitions=3)

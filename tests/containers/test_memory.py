@@ -19,6 +19,7 @@ def memory_mb(node: WalrusMQContainer, field: str = "VmHWM") -> float:
     return int(node.exec(["grep", field, "/proc/1/status"]).output.split()[1]) * 1024 / 1e6
 
 
+@pytest.mark.soak
 def test_a_backlog_of_a_gigabyte_in_a_thousand_partitions_is_written_and_read_in_little_memory(image: str) -> None:
     partitions, records, value = 1000, 10_000, bytes(100_000)
     with WalrusMQContainer(image, env={"WALRUS_NUM_PARTITIONS": str(partitions)}) as kafka:

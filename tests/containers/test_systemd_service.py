@@ -169,6 +169,7 @@ def settings_of(number: int, text: str) -> str:
     return re.sub(f"node-([1{number}])", lambda found: f"node-{number + 1 - int(found[1])}", text)
 
 
+@pytest.mark.soak
 def test_three_machines_keep_their_records_in_the_folder_that_the_file_names(boot, tmp_path: Path) -> None:
     install, make_secrets, start, add_users, _ = snippets(SECURE_PAGE)
     (settings,) = snippets(SECURE_PAGE, "toml")

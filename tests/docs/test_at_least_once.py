@@ -88,6 +88,7 @@ def test_each_safe_service_survives_crashes(kills, signals, caplog):
     assert "still runs" not in caplog.text
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("libraries", [["confluent-kafka"], pytest.param(list(PRECAUTIONS), marks=pytest.mark.soak)])
 def test_the_defaults_lose_records_in_a_crash(libraries):
     def crash(library):
@@ -124,6 +125,7 @@ def test_the_quick_check_on_the_page_passes_for_a_safe_service(tmp_path):
     assert "\n1 passed" in output, output
 
 
+@pytest.mark.soak
 def test_the_readme_shows_the_pages_test_and_it_passes_as_pasted(tmp_path):
     test = file_on_page("test_billing.py").replace('"billing.py"', '"examples/billing.py"')
     assert f"```python\n{test}```" in (ROOT / "README.md").read_text()

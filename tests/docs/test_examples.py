@@ -80,6 +80,7 @@ while True:
 }
 
 
+@pytest.mark.soak
 def test_each_example_with_a_group_and_results_survives_crashes() -> None:
     arguments = {
         "dead_letters": {"group": "cashier", "topic": "payments"},

@@ -34,6 +34,7 @@ def cluster(terminal: Terminal) -> Terminal:
     return terminal
 
 
+@pytest.mark.soak
 def test_a_cluster_changes_a_setting_rolls_over_drains_and_shrinks(cluster: Terminal) -> None:
     cluster.run("\n".join(SET))
     assert "retention: 30d" in cluster.run("walrusmq topics describe logs 2>&1")
@@ -44,6 +45,7 @@ def test_a_cluster_changes_a_setting_rolls_over_drains_and_shrinks(cluster: Term
     assert cluster.run(remove.removeprefix("$ ")).splitlines()[-1] == removed
 
 
+@pytest.mark.soak
 def test_a_node_recovers_without_the_lost_ones(cluster: Terminal) -> None:
     cluster.close()
     look, recover, serve = (line.replace("FOLDER", "walrus-data") for line in RECOVER)
@@ -88,6 +90,7 @@ def test_the_settings_file_for_three_machines_is_valid(terminal: Terminal, tmp_p
     assert settings["join.or.found"]["value"] == "true"
 
 
+@pytest.mark.soak
 def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
     (create,) = snippets("docs/guides/storage.md#tiered-storage")
     (list_topics,) = snippets("docs/guides/from-kafka.md")
@@ -104,6 +107,7 @@ def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
     assert terminal.run("walrusmq consume clicks --group billing") == "one\n"
 
 
+@pytest.mark.soak
 def test_a_backup_is_restored(terminal: Terminal) -> None:
     steps = snippets("docs/guides/storage.md#back-up-a-data-folder")
     back_up, restore, empty_stamps = (step.replace("/backups/", "") for step in steps)
@@ -123,6 +127,7 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     assert purged == "purged 1 record from logs\nThis can't be undone: the cluster has no object store.\n"
 
 
+@pytest.mark.soak
 def test_a_store_is_backed_up_proved_and_restored(terminal: Terminal, tmp_path: Path) -> None:
     steps = snippets("docs/guides/storage.md#backup-and-disaster-recovery")
     serve, back_up, prove, restore = (step.replace("s3://", f"{tmp_path.as_uri()}/") for step in steps)
@@ -146,6 +151,7 @@ SIMULATIONS = [
 ]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("command", SIMULATIONS)
 def test_the_simulator_runs(command: str) -> None:
     short = command.replace(".venv/bin/", "").replace("--minutes 10", "--minutes 1")
@@ -161,6 +167,7 @@ def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
     assert "end to end" in Terminal(ROOT).run(f"{command.replace('.venv/bin/', '')} {short}")
 
 
+@pytest.mark.soak
 def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
     """The steps for a bad record are in a list. tests/interop/test_skipped_records.py runs those."""
     describe, clients, slow_log, dump = snippets("docs/guides/troubleshooting.md")
@@ -185,6 +192,7 @@ def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:
     assert "wrote node.pem, client-alice.key, client-alice.pem" in terminal.run(add)
 
 
+@pytest.mark.soak
 def test_a_node_gets_logins_and_rules(terminal: Terminal) -> None:
     (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/guides/security.md#authentication"))
     (authorize,), rules, (for_prometheus,) = map(commands, snippets("docs/guides/security.md#acls-and-quotas"))

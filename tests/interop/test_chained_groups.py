@@ -151,6 +151,7 @@ def catch_up(bootstrap: str, stage: Stage) -> None:
         time.sleep(POLL_S)
 
 
+@pytest.mark.soak
 @pytest.mark.slow
 @pytest.mark.parametrize("seconds", [8, pytest.param(60, marks=[pytest.mark.repetition, pytest.mark.timeout(240)])])
 def test_a_pipeline_loses_nothing_while_group_members_come_and_go(broker: BrokerProcess, seconds: int) -> None:

@@ -76,6 +76,7 @@ class Lasting:
         self._consumer.close()
 
 
+@pytest.mark.soak
 def test_a_recreated_topic_never_shows_old_records(start_broker: StartBroker) -> None:
     broker = start_broker()
     admin = AdminClient({"bootstrap.servers": broker.bootstrap, "reconnect.backoff.max.ms": 100})

@@ -26,6 +26,7 @@ TABLE = {b"%d" % number: bytes(1_000) for number in range(60)}
 SETTLE_S = 120
 
 
+@pytest.mark.soak
 def test_a_cluster_grows_to_six_nodes_loses_a_rack_gets_it_back_and_shrinks_to_three(tmp_path, capsys):
     with cluster(tmp_path, 0, settings=SETTINGS) as nodes, ExitStack() as stack:
         first = nodes.add({"broker.rack": RACKS[1]})

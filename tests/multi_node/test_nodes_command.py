@@ -249,6 +249,7 @@ def test_all_nodes_agree_on_a_removal_interrupted_by_a_controller_crash(tmp_path
                 eventually(lambda each=each: members(nodes, each) == [{1, 2, 3}] * 3)  # type: ignore[misc]
 
 
+@pytest.mark.soak
 def test_a_drained_node_leads_nothing_until_it_restarts(tmp_path: Path) -> None:
     with patient_cluster(tmp_path, 3) as nodes:
         drain = ("node", "drain", "2", "--bootstrap", nodes.nodes[1].bootstrap)

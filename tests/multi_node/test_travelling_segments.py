@@ -179,6 +179,7 @@ def walrusmq(nodes: ClusterOfProcesses, *words: str) -> subprocess.CompletedProc
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.soak
 def test_a_manual_rollover_goes_to_the_next_node_or_the_requested_one(nodes: ClusterOfProcesses) -> None:
     create(nodes, "by-hand", walrus_rotation="off")
     acknowledged = produce_one_by_one(nodes, "by-hand", 1)

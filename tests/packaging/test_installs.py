@@ -181,6 +181,7 @@ def test_the_scripts_prefer_a_python_that_has_wheels(source, tmp_path, minors, c
     assert run("sh", "-c", script, cwd=source).strip() == chosen
 
 
+@pytest.mark.soak
 def test_without_a_wheel_or_a_compiler_the_script_names_the_cause_and_the_remedy(source, tmp_path) -> None:
     newer = find_python("3.15")
     clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
@@ -224,6 +225,7 @@ def test_an_editable_install_is_on_the_search_path_with_no_other_name(clone: Pat
     assert Path(found).samefile(clone / "walrusmq" / "__init__.py")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("form", ["clone", *soak_only("zip", "git+file")])
 def test_a_copy_as_windows_makes_it_installs(source: Path, tmp_path: Path, form: str) -> None:
     """It has no symbolic links, and the clone's lines end in CR LF."""

@@ -46,8 +46,7 @@ def delete_in_each_way(bootstrap: str, admin: Admin) -> None:
     ("release", "held_level"),
     [
         ("309c8b76", 11),
-        ("db07ba95", 10),
-        *(pytest.param(each, 10, marks=pytest.mark.soak) for each in ("5e0072b6", "ba6d1c81", "a74af07f")),
+        *(pytest.param(each, 10, marks=pytest.mark.soak) for each in ("5e0072b6", "ba6d1c81", "a74af07f", "db07ba95")),
     ],
 )
 @pytest.mark.traceback  # the old release logs one when it refuses the new level

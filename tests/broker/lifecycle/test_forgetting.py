@@ -84,6 +84,7 @@ async def run_job(node, name):
         await admin.delete_topic(f"{name}-table")
 
 
+@pytest.mark.soak
 async def test_no_collection_grows_with_each_job(virtual_time, tmp_path):
     counts = []
     async with three_nodes(tmp_path, **SETTINGS) as nodes:

@@ -207,6 +207,7 @@ def test_placing_the_most_partitions_does_not_block_the_event_loop(tmp_path: Pat
         assert max(runner.run(scenario())) <= LONGEST_ITERATION_S
 
 
+@pytest.mark.soak
 def test_a_large_snapshot_is_saved_and_loaded_in_short_steps() -> None:
     image = ClusterImage()
     image.apply(1, RegisterNode(node_id=1))

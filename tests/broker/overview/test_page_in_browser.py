@@ -100,6 +100,7 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
         see("#health .bad", "it needs a majority of its 3 voters")
 
 
+@pytest.mark.soak
 def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
     with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
         with Producer(nodes.bootstrap) as producer:
@@ -194,6 +195,7 @@ def test_a_topics_view_folds_the_findings(tmp_path):
         line.wait_for()
 
 
+@pytest.mark.soak
 def test_a_young_topic_on_one_node_shows_its_records_and_where_its_groups_are(tmp_path):
     with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
         with Producer(nodes.bootstrap) as producer:
@@ -215,6 +217,7 @@ def test_a_young_topic_on_one_node_shows_its_records_and_where_its_groups_are(tm
         assert {("leads", "1"), ("segments", "1")} <= set(row)
 
 
+@pytest.mark.soak
 def test_the_page_shows_stored_segments_and_why_the_store_fails(tmp_path: Path) -> None:
     settings = {"remote.storage.url": f"file://{tmp_path}/bucket", "max.segment.entries": 1, "monitor.check.ms": 50}
     with cluster(tmp_path, 1, settings={**settings, "log.local.retention.bytes": 1}) as nodes, browser_page() as page:
@@ -294,6 +297,7 @@ def test_records_are_paged_searched_opened_and_followed_and_each_view_has_a_url(
         eventually(lambda: page.evaluate("document.documentElement.scrollWidth") <= 360)
 
 
+@pytest.mark.soak
 def test_records_are_decoded_and_a_schemas_changes_are_marked(tmp_path):
     item, count = {"name": "item", "type": "string"}, {"name": "count", "type": "int", "default": 1}
     note = {"name": "note", "type": ["null", "string"], "default": None, "doc": HOSTILE}
@@ -317,6 +321,7 @@ def test_records_are_decoded_and_a_schemas_changes_are_marked(tmp_path):
             page.locator("#schemas", has_text="It is the first version.").wait_for()
 
 
+@pytest.mark.soak
 def test_the_page_shows_producers_rebalances_and_the_lag_in_seconds(tmp_path):
     with (
         cluster(tmp_path, 1) as nodes,

@@ -108,6 +108,7 @@ def test_following_says_how_many_records_it_has_passed_over_in_a_pause(node, pag
     see(page, ".record:first-child", "stopped 0")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("query", ["follow=1", "follow=1&find=order", "before=3"])
 def test_a_topic_that_is_created_again_is_read_again(node, admin, page, query):
     send(node, numbered("old order", 3))
@@ -125,6 +126,7 @@ def test_a_topic_that_is_created_again_is_read_again(node, admin, page, query):
     assert page.locator(".details").count() == 0
 
 
+@pytest.mark.soak
 def test_a_deleted_topic_loses_its_records_and_the_page_doesnt_create_it(node, admin, page):
     send(node, ["secret"])
     page.goto(f"http://{node.http}/#/topics/t?follow=1")
@@ -219,6 +221,7 @@ def test_a_json_schema_record_is_shown_and_copied_with_its_stored_digits(node_wi
     eventually(lambda: page.evaluate("navigator.clipboard.readText()") == stored)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(("stored", "why"), [('{"price":"<b>free</b>"}', "price"), ('{"price":', "not valid JSON")])
 def test_a_json_record_that_breaks_its_schema_is_shown_as_text_with_the_reason(node_with_prices, page, stored, why):
     send(node_with_prices, [frame(1, stored.encode())])
@@ -230,6 +233,7 @@ def test_a_json_record_that_breaks_its_schema_is_shown_as_text_with_the_reason(n
     assert re.sub(r"\s", "", page.locator(".details pre").first.inner_text()) == stored
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("query", ["partition=3", "partition=3&follow=1", "before=0.0.0.1"])
 def test_a_topic_that_is_created_again_with_fewer_partitions_shows_its_records(node, admin, page, query):
     admin.create_topic("t", partitions=4)
@@ -250,6 +254,7 @@ def test_a_topic_that_is_created_again_with_fewer_partitions_shows_its_records(n
     assert page.locator("#records .bad").count() == 0
 
 
+@pytest.mark.soak
 def test_one_line_says_why_no_partition_can_be_read_while_two_of_three_nodes_are_down(tmp_path, page):
     with cluster(tmp_path / "cluster", 3) as nodes:
         node = nodes.nodes[1]
@@ -292,6 +297,7 @@ def test_a_search_in_a_part_of_the_topic_offers_the_whole(node, admin, page):
     assert not offer.is_visible()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(("exists", "said"), [(True, "No records."), (False, "There is no topic t.")])
 def test_the_first_records_of_an_empty_or_missing_topic_appear(node, admin, page, exists, said):
     if exists:
@@ -338,6 +344,7 @@ def test_no_emoji_is_cut_in_half(node, page):
         assert {re.sub(f"😀|{family}|[ -~…\N{EN DASH}]", "", cell) for cell in cells} == {""}
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("failure", ["dies", pytest.param("hangs", marks=pytest.mark.soak)])
 def test_records_stay_readable_while_a_real_outside_registry_fails(tmp_path, page, failure):
     address = free_address()

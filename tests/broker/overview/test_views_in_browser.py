@@ -41,6 +41,7 @@ def page():
         yield page
 
 
+@pytest.mark.soak
 def test_a_stopped_groups_lag_covers_the_partitions_without_a_commit(node, admin, page):
     admin.create_topic("tasks", partitions=3)
     with Producer(node.bootstrap) as producer:
@@ -101,6 +102,7 @@ def test_without_two_of_three_nodes_the_page_says_what_it_cant_know(tmp_path, pa
         see(page, ".record", "tea")
 
 
+@pytest.mark.soak
 def test_one_page_too_many_shows_the_nodes_reason_and_gets_the_next_free_place(node, page):
     with ExitStack() as others:
         for _ in range(MAX_VIEWERS):
@@ -111,6 +113,7 @@ def test_one_page_too_many_shows_the_nodes_reason_and_gets_the_next_free_place(n
     see(page, "#health", "1 node")
 
 
+@pytest.mark.soak
 def test_the_totals_count_only_the_users_records(node, admin, page):
     admin.create_topic("t")
     admin.reset_group("billing", "earliest", "t")
@@ -202,6 +205,7 @@ def test_the_focus_stays_near_when_its_row_changes_or_leaves(node, admin, page):
     assert page.locator("main :focus").count() == 0
 
 
+@pytest.mark.soak
 def test_the_focus_stays_on_a_link_to_another_node_through_each_retry(tmp_path, page):
     with cluster(tmp_path, 2) as nodes:
         with Producer(nodes.bootstrap) as producer:

@@ -182,6 +182,7 @@ def test_a_named_folder_gives_way_to_a_protected_file_unless_it_decides_on_data(
         start({"apache": LOGINS, "named": {"log.retention.ms": "-1"}})
 
 
+@pytest.mark.soak
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("count", [600, pytest.param(8000, marks=pytest.mark.soak)])

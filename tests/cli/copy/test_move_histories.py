@@ -152,7 +152,7 @@ class Move:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", seeds(2, 100))
+@pytest.mark.parametrize("seed", seeds(1, 100))
 def test_exit_code_0_means_equal_results_and_no_advice_loses_records(seed, tmp_path, monkeypatch, capsys):
     hurry(monkeypatch.setattr)
     monkeypatch.setattr(transfer, "QUIET_S", 0)

@@ -119,6 +119,7 @@ def test_the_command_fails_with_the_cause_when_its_only_node_dies(tmp_path: Path
         assert "Traceback" not in said
 
 
+@pytest.mark.soak
 @pytest.mark.slow
 @pytest.mark.parametrize("is_noticed", [*soak_only(True), False], ids=["while it runs", "at the next start"])
 def test_a_removed_node_is_replaced_at_a_later_start(tmp_path: Path, is_noticed: bool) -> None:

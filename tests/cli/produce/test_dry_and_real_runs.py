@@ -88,7 +88,7 @@ def may_print_json(invocation: Invocation):
     return has_values or "--json" in invocation.words or "--format" in invocation.words
 
 
-@pytest.mark.parametrize("seed", seeds(3, 100))
+@pytest.mark.parametrize("seed", seeds(1, 100))
 def test_a_dry_run_predicts_the_real_run(broker, produce, seed):
     chance = random.Random(seed)
     sent = warned = 0

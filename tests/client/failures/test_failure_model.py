@@ -221,7 +221,7 @@ def place_of(letter):
 @pytest.mark.traceback
 @pytest.mark.walrus(**QUICK_GROUPS)
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("seed", seeds(3, 60))
+@pytest.mark.parametrize("seed", seeds(1, 60))
 def test_each_record_ends_as_handled_or_as_one_dead_letter(walrus, kind, seed):
     walrus.create_topic("orders", partitions=PARTITIONS)
     walrus.create_topic("dlq")

@@ -84,6 +84,7 @@ def test_the_switch_covers_every_broker_and_explains_each_failure(tmp_path, flag
     assert said.count("As Kafka may, the strict broker\n- refused the topic 'orders' with INVALID_") == 3
 
 
+@pytest.mark.soak
 def test_a_project_gives_settings_to_all_its_brokers(tmp_path):
     assert "3 passed" in report(tmp_path, PARTITIONS, ini="walrus_defaults = num.partitions=3")
     assert "walrus_defaults can't have users" in report(tmp_path, PARTITIONS, ini="walrus_defaults = users=a:b")
@@ -94,12 +95,14 @@ def test_a_project_gives_settings_to_all_its_brokers(tmp_path):
         assert "walrus_defaults" in said
 
 
+@pytest.mark.soak
 def test_the_report_says_when_walrus_settings_had_no_effect(tmp_path):
     ini = "walrus_settings = num.partitions=3"
     assert "walrus_settings had no effect" in report(tmp_path, TESTS, "-k", "usual", ini=ini)
     assert "walrus_settings" not in report(tmp_path, TESTS, "-k", "usual or shared", ini=ini)
 
 
+@pytest.mark.soak
 def test_the_guides_example_fails_with_the_switch_as_the_guide_shows(tmp_path):
     test, *_ = snippets(PAGE, "python")
     (shown,) = snippets(PAGE, "console")
