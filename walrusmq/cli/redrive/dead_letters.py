@@ -10,6 +10,7 @@ a record that is a minute newer than the letter counts as another.
 import contextlib
 import hashlib
 from collections import defaultdict
+from functools import lru_cache
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.doubts import Doubts
@@ -276,10 +277,12 @@ def job_of(dead_letter: Record) -> Job | None:
     return Job(copy.topic, hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest(), date is not None)
 
 
+@lru_cache(maxsize=1)  # its job is asked for, and then its record
 def _original_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
     return _copy_in(_before_retries(dead_letter), kind)
 
 
+@lru_cache(maxsize=1)
 def _before_retries(dead_letter: Record) -> Record:
     """A dead letter as it first came into its topic. Each round in a retry topic has added its headers."""
     own_topic = dead_letter.topic.encode()
