@@ -169,15 +169,11 @@ def group_bounds() -> str:
 
 
 def metrics(of: Iterable[Metric] = CATALOGUE) -> str:
-    """Each metric of a node, with its labels. Its kind is left out where the name tells it."""
-
-    def row(metric: Metric) -> tuple[str, str]:
-        labels = f"{{{','.join(metric.labels)}}}" if metric.labels else ""
-        usual_kind = "counter" if metric.name.endswith("_total") else "gauge"
-        kind = "" if metric.kind.value == usual_kind else f" ({metric.kind.value})"
-        return f"`{metric.name}{labels}`{kind}", USUAL_VALUES.sub("", metric.help)
-
-    return table(("metric", "meaning"), map(row, of))
+    """Each metric of a node."""
+    return table(
+        ("metric", "kind", "labels", "meaning"),
+        ((f"`{each.name}`", each.kind.value, ", ".join(each.labels), USUAL_VALUES.sub("", each.help)) for each in of),
+    )
 
 
 def kafka_metrics() -> str:
