@@ -7,10 +7,8 @@ If that job is gone, or another record has its offset, the letter can't be sent.
 a record that is a minute newer than the letter counts as another.
 """
 
-import contextlib
 import hashlib
 from collections import defaultdict
-from functools import lru_cache
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.doubts import Doubts
@@ -19,7 +17,7 @@ from walrusmq.cli.redrive.latest_values import LatestValues
 from walrusmq.cli.redrive.original_records import HiddenRecord, OriginalRecords
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
-from walrusmq.client.dead_letter_headers import latest_header
+from walrusmq.client.dead_letter_headers import ORIGIN, latest_header
 from walrusmq.protocol.dead_letters import IS_WHOLE, QUEUE_PREFIX, TIMESTAMP, TOPIC_ID
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
@@ -62,6 +60,29 @@ MAX_DIGITS = 19
 NO_TOPIC = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
 
 
+class Job(NamedTuple):
+    """The record that a dead letter stands for. Several groups' dead letters of one record have the same job."""
+
+    topic: str
+    digest: bytes
+    is_dated: bool
+    """Whether the digest covers the record's timestamp. Otherwise a topic that was created again could repeat it."""
+
+
+class DeadLetter(NamedTuple):
+    """A record of a dead-letter topic, and what its headers say."""
+
+    record: Record
+    kind: DeadLetterFormat | None = None
+    """None if no header names its origin."""
+    copy: Record | None = None
+    """Its key and value, at the place where they have failed. None without a ``kind``, or with a ``problem``."""
+    job: Job | None = None
+    group: str | None = None
+    problem: str = ""
+    """What is wrong with its headers."""
+
+
 class Undeliverable(Exception):
     """A dead letter can't be sent back. The message says why."""
 
@@ -88,25 +109,23 @@ class Origins:
         self._kept_places: defaultdict[str, KeyPlaces] = defaultdict(KeyPlaces)
         self._originals = OriginalRecords(admin, consumer)
 
-    def expect(self, dead_letters: list[Record]) -> None:
+    def expect(self, dead_letters: list[DeadLetter]) -> None:
         """Name the dead letters that come next."""
-        places = []
-        for dead_letter in dead_letters:
-            if find_format(dead_letter) == OF_SHARE_GROUP and dead_letter.header(IS_WHOLE) != b"true":
-                with contextlib.suppress(Undeliverable):  # `record_of` raises it when it is the dead letter's turn
-                    copy = _copy_in(dead_letter, OF_SHARE_GROUP)
-                    places.append((TopicPartition(copy.topic, copy.partition), copy.offset))
-
+        places = [
+            (TopicPartition(letter.copy.topic, letter.copy.partition), letter.copy.offset)
+            for letter in dead_letters
+            if letter.copy is not None and not _is_whole(letter)
+        ]
         self._originals.expect(places)
 
-    async def record_of(self, dead_letter: Record) -> Record:
+    async def record_of(self, dead_letter: DeadLetter) -> Record:
         """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
         record = await self._place(dead_letter)
         if await self._must_be_latest(record):
             await self._check_is_latest(record)
         return record
 
-    async def foresee(self, dead_letter: Record) -> Record | None:
+    async def foresee(self, dead_letter: DeadLetter) -> Record | None:
         """Note a dead letter that is to be sent, so that `warn` covers it. Returns its record, if it has one."""
         try:
             record = await self._place(dead_letter)
@@ -139,28 +158,28 @@ class Origins:
                     "elsewhere. To place dead letters by key, send them with produce --json --repartition instead"
                 )
 
-    async def _place(self, dead_letter: Record) -> Record:
+    async def _place(self, dead_letter: DeadLetter) -> Record:
         record = await self._find_original(dead_letter)
         if self._to is not None and self._to != record.topic:
             record = record._replace(topic=self._to, partition=ANY_PARTITION)
 
-        if record.topic == dead_letter.topic:
+        if record.topic == dead_letter.record.topic:
             raise Undeliverable("it names its own topic as its origin")
         if record.partition >= await self._partition_count(record.topic):
             record = record._replace(partition=ANY_PARTITION)
         return record
 
-    async def _find_original(self, dead_letter: Record) -> Record:
-        kind = find_format(dead_letter)
-        if kind is None and self._to is not None:
+    async def _find_original(self, letter: DeadLetter) -> Record:
+        dead_letter, copy = letter.record, letter.copy
+        if letter.kind is None and self._to is not None:
             return dead_letter
-        if kind is None:
+        if letter.kind is None:
             raise Undeliverable(
                 f"no header says where it came from, so {dead_letter.topic} may be no dead-letter topic (see --to)"
             )
-
-        copy = _original_in(dead_letter, kind)
-        if kind != OF_SHARE_GROUP or dead_letter.header(IS_WHOLE) == b"true":
+        if copy is None:
+            raise Undeliverable(letter.problem)
+        if _is_whole(letter):
             return copy
 
         where = TopicPartition(copy.topic, copy.partition)
@@ -236,62 +255,61 @@ def find_format(dead_letter: Record) -> DeadLetterFormat | None:
 def failed_group(dead_letter: Record) -> str | None:
     """The group that has given a record up, if its dead letter says so."""
     kind = find_format(dead_letter)
+    return None if kind is None else _group_in(_before_retries(dead_letter), kind)
+
+
+def _group_in(dead_letter: Record, kind: DeadLetterFormat) -> str | None:
     if kind == OF_PROCESS:
-        name = latest_header(_before_retries(dead_letter), kind.header("group"))
+        name = latest_header(dead_letter, kind.header("group"))
     elif kind == OF_SHARE_GROUP:
         name = dead_letter.header(kind.header("group"))
     elif kind == OF_CONNECT:
         name = (connector := dead_letter.header(kind.header("connector.name"))) and b"connect-" + connector
     else:
-        name = kind and dead_letter.header(OF_SPRING.header("consumer-group"))
+        name = dead_letter.header(OF_SPRING.header("consumer-group"))
     return name.decode(errors="replace") if name else None
 
 
-class Job(NamedTuple):
-    """The record that a dead letter stands for. Several groups' dead letters of one record have the same job."""
-
-    topic: str
-    digest: bytes
-    is_dated: bool
-    """Whether the digest covers the record's timestamp. Otherwise a topic that was created again could repeat it."""
-
-
-def job_of(dead_letter: Record) -> Job | None:
-    """None if the dead letter doesn't say where it came from."""
-    kind = find_format(dead_letter)
+def read_letter(record: Record) -> DeadLetter:
+    """Read a dead letter's headers. It raises nothing, because the letters before a faulty one are still sent."""
+    kind = find_format(record)
     if kind is None:
-        return None
-    try:
-        copy = _original_in(dead_letter, kind)
-    except Undeliverable:  # `Origins.record_of` raises it when it is the dead letter's turn
-        return None
+        return DeadLetter(record)
 
+    first = _before_retries(record)
+    try:
+        copy = _copy_in(first, kind)
+    except Undeliverable as error:
+        return DeadLetter(record, kind, problem=str(error))
+
+    group = _group_in(first, kind)
     facts: tuple[object, ...] = (copy.key, copy.value, copy.headers)
     date = None
-    if kind == OF_SHARE_GROUP and (date := dead_letter.header(TIMESTAMP)):
-        facts = (dead_letter.header(TOPIC_ID),)  # only some groups' dead letters may have a copy
-    elif kind == OF_PROCESS and failed_group(dead_letter) is not None:
-        date = latest_header(dead_letter, kind.header("timestamp")) or b"%d" % dead_letter.timestamp
+    if kind == OF_SHARE_GROUP and (date := record.header(TIMESTAMP)):
+        facts = (record.header(TOPIC_ID),)  # only some groups' dead letters may have a copy
+    elif kind == OF_PROCESS and group is not None:
+        date = latest_header(record, kind.header("timestamp")) or b"%d" % record.timestamp
 
     text = repr((copy.topic, copy.partition, copy.offset, date, facts))
-    return Job(copy.topic, hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest(), date is not None)
+    job = Job(copy.topic, hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest(), date is not None)
+    return DeadLetter(record, kind, copy, job, group)
 
 
-@lru_cache(maxsize=1)  # its job is asked for, and then its record
-def _original_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
-    return _copy_in(_before_retries(dead_letter), kind)
+def _is_whole(letter: DeadLetter) -> bool:
+    return letter.kind != OF_SHARE_GROUP or letter.record.header(IS_WHOLE) == b"true"
 
 
-@lru_cache(maxsize=1)
 def _before_retries(dead_letter: Record) -> Record:
     """A dead letter as it first came into its topic. Each round in a retry topic has added its headers."""
     own_topic = dead_letter.topic.encode()
-    with contextlib.suppress(Undeliverable):  # `_copy_in` raises it again for the result
-        while find_format(dead_letter) == OF_PROCESS and dead_letter.header(OF_PROCESS.header("topic")) == own_topic:
+    while latest_header(dead_letter, ORIGIN) == own_topic and find_format(dead_letter) == OF_PROCESS:
+        try:
             copy = _copy_in(dead_letter, OF_PROCESS)
-            if find_format(copy) != OF_PROCESS:
-                break
-            dead_letter = copy
+        except Undeliverable:  # `_copy_in` raises it again for the result
+            break
+        if find_format(copy) != OF_PROCESS:
+            break
+        dead_letter = copy
     return dead_letter
 
 

@@ -3,12 +3,20 @@
 import contextlib
 from collections import Counter
 from collections.abc import Collection
+from itertools import filterfalse
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, report, tell
 from walrusmq.cli.records.record_spans import read_span
-from walrusmq.cli.redrive.dead_letters import Origins, TemporarilyUndeliverable, Undeliverable, failed_group, job_of
+from walrusmq.cli.redrive.dead_letters import (
+    DeadLetter,
+    Origins,
+    TemporarilyUndeliverable,
+    Undeliverable,
+    failed_group,
+    read_letter,
+)
 from walrusmq.cli.redrive.original_records import WAIT_MS
 from walrusmq.cli.redrive.other_groups import OtherGroups
 from walrusmq.cli.redrive.progress import Progress
@@ -82,7 +90,7 @@ class Redrive:
             async for records in read_span(self._consumer, progress.where, first, cursor.reach):
                 for dead_letter in filter(progress.is_settled, records):
                     settled_ahead += dead_letter.offset >= cursor.offset
-                    job = job_of(dead_letter) if dead_letter.offset >= cursor.returned_from else None
+                    job = read_letter(dead_letter).job if dead_letter.offset >= cursor.returned_from else None
                     if job is not None and job.is_dated:
                         self._sent_jobs.add(job.digest)
 
@@ -114,21 +122,23 @@ class Redrive:
             )
 
     async def _foresee(self, dead_letters: list[Record]) -> None:
-        self._origins.expect(dead_letters)
-        for dead_letter in dead_letters:
-            job = job_of(dead_letter)
+        for letter in self._expect(dead_letters):
+            job = letter.job
             if job is not None and job.digest in self._sent_jobs:
                 continue
 
-            record = await self._origins.foresee(dead_letter)
+            record = await self._origins.foresee(letter)
             if job is not None and record is not None:
-                self._others.add(job, record.topic, failed_group(dead_letter))
+                self._others.add(job, record.topic, letter.group)
 
-    def _is_retried(self, record: Record) -> bool:
-        return self._copies is not None and self._copies.is_retried(record)
+    def _expect(self, dead_letters: list[Record]) -> list[DeadLetter]:
+        letters = [read_letter(dead_letter) for dead_letter in dead_letters]
+        self._origins.expect(letters)
+        return letters
 
     def _due(self, progress: Progress, records: list[Record]) -> list[Record]:
-        return [record for record in records if progress.is_due(record) and not self._is_retried(record)]
+        due = filter(progress.is_due, records)
+        return list(due if self._copies is None else filterfalse(self._copies.is_retried, due))
 
     async def send_partition(self, progress: Progress) -> None:
         """Send a partition's chosen dead letters.
@@ -150,7 +160,7 @@ class Redrive:
             dead_letters = self._due(progress, records)
 
             passed = await self._take(progress, dead_letters)
-            self._note(progress, records, passed)
+            self._note(progress, records, {dead_letter.offset for dead_letter in dead_letters}, passed)
             if not dead_letters:
                 continue
 
@@ -164,23 +174,23 @@ class Redrive:
         if progress.has_changed:
             await self._commit(progress)
 
-    def _note(self, progress: Progress, records: list[Record], passed: set[int]) -> None:
-        """Move the cursor over the records before the stop, if any. The ``passed`` offsets weren't sent."""
+    def _note(self, progress: Progress, records: list[Record], taken: set[int], passed: set[int]) -> None:
+        """Move the cursor over the records before the stop, if any. Of the offsets ``taken``, some were ``passed``."""
         for record in records:
             if record.offset >= self.stopped_at.get(progress.where, progress.end):
                 return
 
-            if progress.is_settled(record):
+            if record.offset in taken:
+                progress.settle(record, has_returned=self._rules.returns and record.offset not in passed)
+            elif progress.is_settled(record):
                 progress.advance(record)
-            elif not progress.is_due(record):
+            elif progress.is_due(record):
+                self.retried += 1
+                progress.settle(record, has_returned=False)
+            else:
                 progress.leave()
                 if len(self.waiting_groups) < MAX_NAMED_GROUPS and (group := failed_group(record)) is not None:
                     self.waiting_groups.add(group)
-            else:
-                is_retried = self._is_retried(record)
-                self.retried += is_retried
-                is_sent = not is_retried and record.offset not in passed
-                progress.settle(record, has_returned=is_sent and self._rules.returns)
 
     async def _commit(self, progress: Progress) -> None:
         if self._sending is not None:
@@ -194,17 +204,17 @@ class Redrive:
             return {dead_letter.offset for dead_letter in dead_letters}
 
         where = progress.where
-        self._origins.expect(dead_letters)
         passed = set()
         under_way: dict[bytes | int, tuple[str, Delivery | None]] = {}
         taken: list[tuple[Record, bytes | int]] = []
 
-        for dead_letter in dead_letters:
-            job = None if self._copies is None else job_of(dead_letter)
+        for letter in self._expect(dead_letters):
+            dead_letter = letter.record
+            job = None if self._copies is None else letter.job
             key = dead_letter.offset if job is None else job.digest
             try:
                 if key not in under_way and key not in self._sent_jobs:
-                    under_way[key] = await self._enqueue(progress, dead_letter)
+                    under_way[key] = await self._enqueue(progress, letter)
                 taken.append((dead_letter, key))
             except (Undeliverable, BrokerError) as error:
                 passed.add(dead_letter.offset)
@@ -221,9 +231,9 @@ class Redrive:
 
         return passed
 
-    async def _enqueue(self, progress: Progress, dead_letter: Record) -> tuple[str, Delivery | None]:
+    async def _enqueue(self, progress: Progress, letter: DeadLetter) -> tuple[str, Delivery | None]:
         """The record gets a new timestamp, or retention might delete it before any group has read it."""
-        record = await self._origins.record_of(dead_letter)
+        record = await self._origins.record_of(letter)
         if not self._can_commit:  # nothing is sent unless the cursor can follow
             await self._commit(progress)
         if self._sending is None:
