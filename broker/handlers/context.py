@@ -124,6 +124,9 @@ class Diagnostics(Protocol):
     def unstored_age_ms(self) -> int:
         """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
 
+    async def measure_unstored_age_ms(self) -> int:
+        """The same, but it also looks for records that came since the last periodic check."""
+
     def describe_ports(self) -> list[PortSecurity]:
         """Describe each port, and the authentication that it requires."""
 

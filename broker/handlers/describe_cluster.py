@@ -120,7 +120,7 @@ async def _with_details(
         await _add_replicas(response, context)
 
     response.store_problems = context.node.diagnostics.store_problems()
-    response.unstored_age_ms = context.node.diagnostics.unstored_age_ms()
+    response.unstored_age_ms = await context.node.diagnostics.measure_unstored_age_ms()
     response.port_security = context.node.diagnostics.describe_ports()
     response.clock_ms = context.node.clock.now_ms()
     return response

@@ -1,5 +1,6 @@
 """What a node reports about itself to ``walrusmq doctor`` and the overview page, whichever node serves them."""
 
+from math import ceil
 from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.activity.end_history import EndHistory
@@ -83,6 +84,10 @@ class NodeDiagnostics:
     def unstored_age_ms(self) -> int:
         """See `Diagnostics.unstored_age_ms`."""
         return -1 if self._object_store is None else int(self._object_store.backlog.age_s * 1000)
+
+    async def measure_unstored_age_ms(self) -> int:
+        """See `Diagnostics.measure_unstored_age_ms`."""
+        return -1 if self._object_store is None else ceil(await self._object_store.backlog.measure_age_s() * 1000)
 
     def describe_ports(self) -> list[PortSecurity]:
         """See `Diagnostics.describe_ports`."""

@@ -91,6 +91,24 @@ class Backlog:
         """The age of the oldest record that a restore would lose, as of the last `check`. 0 if there is none."""
         return 0 if self._oldest_s is None else self._parts.clock.monotonic() - self._oldest_s
 
+    async def measure_age_s(self) -> float:
+        """Like `age_s`, but it is 0 only if no record has come since the last `check` either."""
+        if self._oldest_s is None and await self._has_new_records():
+            return self._parts.clock.monotonic() - self._checked_s
+        return self.age_s
+
+    async def _has_new_records(self) -> bool:
+        slicer = self._parts.slicer
+        async for partition in slicer.each(self._led):
+            is_behind = self._is_behind(partition, partition.high_position, self._image.store.snapshot_index)
+            if is_behind and self._is_stored(partition):
+                return True
+
+        async for name in slicer.each(list(self._sealed_since_s)):
+            if self._waits(find_sealed(self._image, name)) and not self._rewrites.has_original(name):
+                return True
+        return False
+
     @property
     def _tails_ms(self) -> int:
         return self._parts.settings.store_tails_ms
