@@ -53,9 +53,11 @@ $ groups reset billing --to 5
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       5
 | orders  1          1       1
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=1 -b 127.0.0.1:19091`.
 $ groups reset billing --to 1h -p 0
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          5       2
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=5 -b 127.0.0.1:19091`.
 $ groups reset billing -t audit --to latest -n --json
 ! Group billing has no offsets in audit, only in orders.
 | (indented) {"group": "billing", "dry_run": true, "partitions": [{"topic": "audit", "partition": 0, "before": null, "after": 2}]}
@@ -69,6 +71,7 @@ $ groups reset billing -t orders:1 -t audit --to 0
 | TOPIC   PARTITION  BEFORE  AFTER
 | audit   0          -       0
 | orders  1          1       0
+! To undo this where the group had an offset, run `walrusmq groups reset billing --offsets orders:1=1 -b 127.0.0.1:19091`.
 >>> offsets("billing")
 | audit-0@0 orders-0@2 orders-1@0
 $ groups reset billing -p 0 --to 0
@@ -171,16 +174,19 @@ $ groups reset billing --by 1
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          0       1
 | orders  1          0       1
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=0,1=0 -b 127.0.0.1:19091`.
 $ groups reset billing --to 1h
 ! This skips up to 1 unread record, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       2
 | orders  1          1       0
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=1,1=1 -b 127.0.0.1:19091`.
 $ groups reset billing --to now
 ! This skips up to 4 unread records, in orders-0, orders-1. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
 | orders  1          0       1
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=2,1=0 -b 127.0.0.1:19091`.
 $ groups reset billing --to 2026-01-31T13:00
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          5       5
@@ -192,6 +198,7 @@ $ groups reset billing --by -1
 ! The group has no offset in orders-1, so nothing moves there.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          3       2
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=3 -b 127.0.0.1:19091`.
 $ groups reset billing --by 0 -p 0
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       2
@@ -206,10 +213,12 @@ $ groups reset billing --by 4 -p 0
 ! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=2 -b 127.0.0.1:19091`.
 $ groups reset billing --by -6 -p 0
 ! A move by -6 is out of range in orders-0: the nearest offset is used.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          5       0
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=5 -b 127.0.0.1:19091`.
 $ topics purge orders --older-than 1h -y
 ! Group billing hasn't read all that goes from orders-0, and skips that.
 | purged 2 records from orders
@@ -260,6 +269,7 @@ $ groups reset workers --by -1 --live
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       0
 | orders  1          1       0
+! To undo this, run `walrusmq groups reset workers --offsets orders:0=1,1=1 -b 127.0.0.1:19091`.
 $ groups reset workers --to end -n
 ! This skips up to 6 unread records, in orders-0, orders-1.
 | TOPIC   PARTITION  BEFORE  AFTER
@@ -347,6 +357,7 @@ $ groups reset billing --to 0 --live
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       0
 | orders  1          1       0
+! To undo this, run `walrusmq groups reset billing --live --offsets orders:0=1,1=1 -b 127.0.0.1:19091`.
 ! The offsets are set. Waiting up to 20 s for 1 member to join again.
 ! Group billing has 1 member again.
 $ groups reset billing -t audit --to 0 --live --only-back
@@ -359,3 +370,79 @@ $ groups reset empty -t audit --to 0 --live --yes
 ! Warning: there is no group empty, so the reset creates it, although --live is for one that runs.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          -       0
+
+## A reset prints the command that undoes it
+$ groups reset billing --offsets orders:0=3
+! There is no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          -       3
+$ groups reset billing -t orders --to latest
+! This skips up to 2 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          3       5
+| orders  1          -       1
+! To undo this where the group had an offset, run `walrusmq groups reset billing --offsets orders:0=3 -b 127.0.0.1:19091`.
+$ groups reset billing --offsets audit:0=1 --offsets 'orders:0=3, 1=0'
+! Group billing has no offsets in audit, only in orders.
+| TOPIC   PARTITION  BEFORE  AFTER
+| audit   0          -       1
+| orders  0          5       3
+| orders  1          1       0
+! To undo this where the group had an offset, run `walrusmq groups reset billing --offsets orders:0=5,1=1 -b 127.0.0.1:19091`.
+$ groups reset billing --to earliest
+| TOPIC   PARTITION  BEFORE  AFTER
+| audit   0          1       0
+| orders  0          3       0
+| orders  1          0       0
+! To undo this, run `walrusmq groups reset billing --offsets audit:0=1 --offsets orders:0=3 -b 127.0.0.1:19091`.
+$ groups reset billing --offsets audit:0=1 --offsets orders:0=3
+! This skips up to 4 unread records, in audit-0, orders-0.
+| TOPIC   PARTITION  BEFORE  AFTER
+| audit   0          0       1
+| orders  0          0       3
+! To undo this, run `walrusmq groups reset billing --offsets audit:0=0 --offsets orders:0=0 -b 127.0.0.1:19091`.
+$ groups reset billing --offsets audit:0=1 --offsets orders:0=3
+| TOPIC   PARTITION  BEFORE  AFTER
+| audit   0          1       1
+| orders  0          3       3
+
+## Offsets that can't be meant are refused, or put in range
+$ groups reset billing --offsets orders
+! walrusmq groups reset: invalid value for '--offsets': 'orders' should look like orders:0=17,1=4 (see `walrusmq groups reset --help`)
+= exit 2
+$ groups reset billing --offsets :0=1
+! walrusmq groups reset: invalid value for '--offsets': ':0=1' should look like orders:0=17,1=4 (see `walrusmq groups reset --help`)
+= exit 2
+$ groups reset billing --offsets orders:0=-1
+! walrusmq groups reset: invalid value for '--offsets': 'orders:0=-1' should look like orders:0=17,1=4 (see `walrusmq groups reset --help`)
+= exit 2
+$ groups reset billing --offsets orders:0=1,0=2
+! walrusmq groups reset: invalid value for '--offsets': orders-0 has two offsets (see `walrusmq groups reset --help`)
+= exit 2
+$ groups reset billing --offsets orders:0=1 --to 2
+! walrusmq groups reset: --offsets can't go with --to, --by, --topic or --partition (see `walrusmq groups reset --help`)
+= exit 2
+$ groups reset billing --offsets orders:7=1
+! walrusmq groups reset: orders-7: orders has 2 partitions, numbered from 0
+= exit 1
+$ groups reset billing --offsets ordres:0=1
+! walrusmq groups reset: topic ordres: there is no such topic or partition: `walrusmq topics list -b 127.0.0.1:19091` shows them
+= exit 1
+$ groups reset billing --offsets orders:0=99
+! An offset is out of range in orders-0: the nearest offset is used.
+! There is no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          -       5
+
+## The undo of many partitions comes in several words
+>>> patch.setattr("walrusmq.cli.groups.reset.OFFSETS_PER_WORD", 1)
+$ groups reset billing --offsets orders:0=5,1=1
+! There is no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          -       5
+| orders  1          -       1
+$ groups reset billing --to earliest
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          5       0
+| orders  1          1       0
+! To undo this, run `walrusmq groups reset billing --offsets orders:0=5 --offsets orders:1=1 -b 127.0.0.1:19091`.

@@ -4,14 +4,13 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import batched
 from typing import TYPE_CHECKING
 
 import click
 
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
-from walrusmq.cli.groups.lags import (
-    topics_of,
-)
+from walrusmq.cli.groups.lags import topics_of
 from walrusmq.cli.groups.reset_places import Before, Chosen, Offsets, Places
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.groups.watch import (
@@ -28,6 +27,7 @@ from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, 
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
@@ -36,7 +36,6 @@ from walrusmq.runtime.timing import clocks
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
     from walrusmq.client.admin.offset_queries import Moment
-    from walrusmq.client.metadata import TopicPartition
 
 PLACES = dict.fromkeys(FIRST_WORDS, "earliest") | dict.fromkeys(END_WORDS, "latest")
 WAIT_S = 20
@@ -47,8 +46,11 @@ YEAR_S = 365 * 86_400
 TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 """Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
 MAX_OFFSET_DIGITS = 19
+OFFSETS_PER_WORD = 80
+"""So many fit into one word of a printed command."""
 
 _WITH_PARTITIONS = re.compile(r"([^:]+):([0-9]{1,9}(?:, ?[0-9]{1,9})*)")
+_PARTITION_AND_OFFSET = re.compile(rf" ?([0-9]{{1,9}})=([0-9]{{1,{MAX_OFFSET_DIGITS}}})")
 
 
 def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment | int | None:
@@ -66,6 +68,20 @@ def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment |
         raise click.BadParameter(f"{text!r} isn't earliest, latest, an offset or a time like 10m") from None
 
 
+def _named_offsets(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> Offsets:
+    named: Offsets = {}
+    for text in texts:
+        topic, _colon, pairs = text.partition(":")
+        for pair in pairs.split(","):
+            found = _PARTITION_AND_OFFSET.fullmatch(pair)
+            if found is None or not topic:
+                raise click.BadParameter(f"{text!r} should look like orders:0=17,1=4")
+            where = TopicPartition(topic, int(found[1]))
+            if named.setdefault(where, int(found[2])) != int(found[2]):
+                raise click.BadParameter(f"{where} has two offsets")
+    return named
+
+
 @command("reset")
 @click.argument("name", metavar="GROUP")
 @click.option(
@@ -81,6 +97,14 @@ def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment |
 )
 @click.option("--to", callback=_moment, help="earliest, latest, an offset, a timestamp, or a time such as 10m.")
 @click.option("--by", type=int, metavar="N", help="Move by N offsets in each partition: -10 repeats ten.")
+@click.option(
+    "--offsets",
+    "named",
+    callback=_named_offsets,
+    multiple=True,
+    metavar="TOPIC:N=OFFSET,...",
+    help="An offset for each partition, such as orders:0=17,1=4. You can repeat this.",
+)
 @click.option("--live", is_flag=True, help="Reset the group while its members run. They join it again.")
 @wait_option(WAIT_S, "With --live: how long to wait for the members to join again.")
 @click.option("--share", is_flag=True, help="If the group doesn't exist, make it a share group.")
@@ -95,6 +119,7 @@ async def reset(
     partitions: tuple[int, ...],
     to: Moment | None,
     by: int | None,
+    named: Offsets,
     live: bool,
     wait_s: int,
     share: bool,
@@ -109,10 +134,13 @@ async def reset(
     Stop the group's members first, or use --live. To get past one bad record, use `walrusmq groups skip`.
 
     A reset says how many unread records it skips. --dry-run shows that first, and --only-back prevents it.
+    It also prints the command that puts the offsets back.
     """
     from walrusmq.client.admin.admin import Admin
 
-    if (to is None) == (by is None):
+    if named and (to is not None or by is not None or topics or partitions):
+        raise click.UsageError("--offsets can't go with --to, --by, --topic or --partition")
+    if not named and (to is None) == (by is None):
         raise click.UsageError("give either --to or --by")
     if not live:
         warn_if_given("wait_s", "--wait has no effect without --live.")
@@ -125,12 +153,12 @@ async def reset(
             raise Failed(f"{name} is a consumer group: choose another name, or delete it")
 
         before = await offsets_of(admin, name, is_shared=is_shared)
-        chosen = _choose_partitions(name, topics, partitions, before)
+        chosen = _by_topic(named) or _choose_partitions(name, topics, partitions, before)
         places = await Places.find(admin, chosen)
         if isinstance(to, int):
             to = _offset_or_time(places, to)
 
-        after = await _targets(places, before, to=to, by=by)
+        after = _keep_in_range(places, named, "An offset") if named else await _targets(places, before, to=to, by=by)
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
 
@@ -146,7 +174,7 @@ async def reset(
 
         if skipped := places.skipped(before, after):
             _warn_of_missing_place(after, to, doubts)
-            _tell_of_skips(name, skipped, before, is_shared=is_shared)
+            _tell_of_skips(name, skipped, before, suggests_skip=not (is_shared or named))
         if is_live and members:
             assigned = {where for member in members for where in member.partitions}
             await warn_of_missing_offsets(admin, assigned - {*before, *after}, doubts)
@@ -162,6 +190,8 @@ async def reset(
         _show(name, before, after, dry_run=dry_run, as_json=as_json)
         if dry_run and not as_json:
             tell("Nothing was changed.", err=True)
+        elif not as_json:
+            _tell_of_undoing(name, before, after, is_live=is_live)
         if is_live and members and after and wait_s and not dry_run:
             await report_return(admin, name, members=len(members), offsets=after, wait_s=wait_s)
 
@@ -192,6 +222,13 @@ def _choose_partitions(name: str, topics: Sequence[str], partitions: Sequence[in
         named.setdefault(found[1], []).extend(map(int, found[2].split(",")))
 
     return {**named, **{text: partitions or None for text in requested if ":" not in text}}
+
+
+def _by_topic(offsets: Offsets) -> dict[str, list[int]]:
+    partitions: dict[str, list[int]] = {}
+    for topic, partition in sorted(offsets):
+        partitions.setdefault(topic, []).append(partition)
+    return partitions
 
 
 async def _targets(places: Places, before: Before, *, to: Moment | None, by: int | None) -> Offsets:
@@ -312,7 +349,7 @@ def _warn_of_missing_place(after: Offsets, to: Moment | None, doubts: Doubts) ->
         doubts.add(f"no partition has offset {to}, so it means the end: use --to latest for that")
 
 
-def _tell_of_skips(name: str, skipped: Offsets, before: Before, *, is_shared: bool) -> None:
+def _tell_of_skips(name: str, skipped: Offsets, before: Before, *, suggests_skip: bool) -> None:
     """Say how many unread records the group passes over, in the partitions where it has an offset."""
     skipped = {where: count for where, count in skipped.items() if before.get(where) is not None}
     if not skipped:
@@ -320,8 +357,25 @@ def _tell_of_skips(name: str, skipped: Offsets, before: Before, *, is_shared: bo
 
     records = counted(sum(skipped.values()), "unread record")
     skip = wording.command("groups skip", name)
-    keeping = "" if is_shared else f". {skip} skips one bad record, and keeps it"
+    keeping = f". {skip} skips one bad record, and keeps it" if suggests_skip else ""
     tell(f"This skips up to {records}, in {listed(skipped)}{keeping}.", err=True)
+
+
+def _tell_of_undoing(name: str, before: Before, after: Offsets, *, is_live: bool) -> None:
+    """No command takes an offset away, so a partition that had none keeps its new one."""
+    olds = {where: old for where, new in after.items() if (old := before.get(where)) is not None and old != new}
+    if not olds:
+        return
+
+    options = ["--live"] if is_live else []
+    for topic, partitions in _by_topic(olds).items():
+        pairs = (f"{partition}={olds[TopicPartition(topic, partition)]}" for partition in partitions)
+        for some in batched(pairs, OFFSETS_PER_WORD, strict=False):
+            options += "--offsets", f"{topic}:{','.join(some)}"
+
+    is_whole = all(before.get(where) is not None for where in after)
+    undo = "To undo this" if is_whole else "To undo this where the group had an offset"
+    tell(f"{undo}, run {wording.command('groups reset', name, *options)}.", err=True)
 
 
 def tell_of_new_group(name: str, doubts: Doubts, *, is_live: bool) -> None:
