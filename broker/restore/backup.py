@@ -53,6 +53,8 @@ class BackupResult:
     """What a run has done."""
 
     name: SnapshotName
+    topics: int = 0
+    """How many the snapshot has."""
     copied_objects: int = 0
     copied_bytes: int = 0
     deleted_snapshots: int = 0
@@ -100,6 +102,7 @@ class _Backup:
 
         survey = Survey(source, self._original, self._slicer, reads_all=False, is_exact=True)
         await survey.run(sources)
+        self._result.topics = survey.counts()["topics"]
         segments = [segment for _, _, partition in source.image.partitions() for segment in partition.sealed]
         keys = {segment.stored_key for segment in segments}
         keys |= await self._keys_in(self._original.bucket_at(""), [source.name])

@@ -322,8 +322,8 @@ class AcceptorHello:
     def _lacks_made_secret(self) -> str:
         return (
             f"{self._identity} is protected, and has made a cluster.secret, which is in its data folder. Start the "
-            "other node with the same logins, certificates or ACLs, in this version and as the same user, or give it "
-            "the content of that file as cluster.secret"
+            "other node in this version, as the same user, and protected too, for example with SASL in its listeners. "
+            "Or give it the content of that file as cluster.secret"
         )
 
     def _check(self, hello: HelloRequest) -> Peer:

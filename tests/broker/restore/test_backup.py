@@ -76,6 +76,7 @@ async def test_only_what_is_new_is_copied_and_each_kept_snapshot_stays_whole(tmp
         await next_snapshot(old)
         second = await run(tmp_path, keep=2)
         assert (first.copied_objects, second.copied_objects) == (1, 1)
+        assert first.topics == 1
         objects = [tmp_path / "safe" / segment.stored_key for segment in sealed(old)]
 
         await old.services.proposer.propose(DeleteTopic(topic_id=old.image.topics_by_name["t"].id))

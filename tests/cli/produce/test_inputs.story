@@ -21,13 +21,13 @@ $ produce t -n a -H h
 ! walrusmq produce: invalid value for '-H' / '--header': 'h' should look like name=value (see `walrusmq produce --help`)
 = exit 2
 $ produce t -n --key-field id
-! walrusmq produce: --key-field needs --format json, jsonl or csv, and can't go with --key or --json (see `walrusmq produce --help`)
+! walrusmq produce: --key-field needs --format json, jsonl or csv (see `walrusmq produce --help`)
 = exit 2
 $ produce t -n -i f.json --key-field id -k k
-! walrusmq produce: --key-field needs --format json, jsonl or csv, and can't go with --key or --json (see `walrusmq produce --help`)
+! walrusmq produce: --key-field can't go with --key or --json (see `walrusmq produce --help`)
 = exit 2
 $ produce t -n -i f.json --key-field id --json
-! walrusmq produce: --key-field needs --format json, jsonl or csv, and can't go with --key or --json (see `walrusmq produce --help`)
+! walrusmq produce: --key-field can't go with --key or --json (see `walrusmq produce --help`)
 = exit 2
 $ produce t -n --format json --key-field id --json -K :
 ! walrusmq produce: --key-separator can't be combined with --key, --file, --tombstone, JSON or CSV input (see `walrusmq produce --help`)

@@ -1,9 +1,9 @@
 # How `walrusmq backup` reports a run. The runs themselves have their tests in tests/broker/restore.
 >>> from walrusmq.broker.object_store.snapshot_objects import SnapshotName
 >>> from walrusmq.broker.restore.backup import BackupResult
->>> def does(**result):
+>>> def does(topics=1, **result):
 ...     async def back_up(*_):
-...         return BackupResult(SnapshotName("c-0123456789ab", 7, 1769860620000), **result)
+...         return BackupResult(SnapshotName("c-0123456789ab", 7, 1769860620000), topics, **result)
 ...     patch.setattr("walrusmq.broker.restore.backup.back_up", back_up)
 
 ## Bad input is refused before anything is written
@@ -40,3 +40,10 @@ $ backup file://FOLDER/safe --keep 7
 $ backup file://FOLDER/safe --json
 | {"snapshot": "file://FOLDER/safe/c-0123456789ab/snapshots/000000000007-1769860620000", "taken_ms": 1769860620xxx, "copied_objects": 0, "copied_bytes": 0, "deleted_snapshots": 0, "deleted_objects": 0, "missing": ["offsets 0 to 1 of t-0: gone"]}
 = exit 1
+
+## A backup without topics gets a warning
+>>> does(topics=0)
+$ backup file://FOLDER/safe --remote-storage-url file:///store
+| snapshot of 2026-01-31 11:57:00 UTC (3 minutes old): file://FOLDER/safe/c-0123456789ab/snapshots/000000000007-1769860620000
+| copied and verified 0 objects, 0 bytes
+! Warning: this backup has no topics. If the cluster has some, they are newer than its snapshot. Back up again after the next: see remote.snapshot.interval.ms.

@@ -172,7 +172,7 @@ async def test_without_dead_letter_a_job_with_few_retries_is_rejected(address, v
         await asyncio.sleep(20)
 
     assert (len(handle.attempts_s), await backlog("ShareConsumer", address)) == (2, 0)
-    assert "has given up orders-0 at offset 0 in delivery 2: it was rejected" in caplog.text
+    assert "has given up orders-0 at offset 0 in delivery 2: it has no retry left" in caplog.text
 
 
 async def test_a_job_that_keeps_meeting_an_outage_holds_up_no_other(address, caplog):

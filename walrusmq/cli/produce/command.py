@@ -291,8 +291,10 @@ def _check_format(syntax: Syntax, *, has_input: bool, has_key: bool) -> None:
     """Refuse the options that the input's format would ignore."""
     if syntax.is_chosen and not has_input:
         raise click.UsageError("--format is for --input or standard input")
-    if syntax.key_field is not None and (has_key or syntax.as_json or syntax.format == "lines"):
-        raise click.UsageError("--key-field needs --format json, jsonl or csv, and can't go with --key or --json")
+    if syntax.key_field is not None and (has_key or syntax.as_json):
+        raise click.UsageError("--key-field can't go with --key or --json")
+    if syntax.key_field is not None and syntax.format == "lines":
+        raise click.UsageError("--key-field needs --format json, jsonl or csv")
     if syntax.encoding and not has_input:
         raise click.UsageError("--encoding is for --input or standard input")
     if syntax.separator and (syntax.as_json or syntax.format != "lines"):

@@ -26,6 +26,10 @@ EXAMPLES = """
     walrusmq backup s3://backups/production --keep 7 --config walrusmq.toml
     walrusmq backup file:///mnt/backups --remote-storage-url s3://records/production
 """
+NO_TOPICS = (
+    "Warning: this backup has no topics. If the cluster has some, they are newer than its snapshot. "
+    "Back up again after the next: see remote.snapshot.interval.ms."
+)
 
 
 @click.command("backup", cls=ToolCommand, examples=EXAMPLES)
@@ -67,6 +71,8 @@ def backup(url: str, keep: int | None, to_config: str | None, as_json: bool, set
         raise Failed(f"can't back up {settings.remote_storage_url} to {target.root}: {error}") from None
 
     (_print_json if as_json else _print)(result, f"{target.root}/{result.name.key}")
+    if not result.topics:
+        tell(NO_TOPICS, err=True)
     return FAILED if result.faults else 0
 
 

@@ -285,7 +285,7 @@ class ShareSession:
                 ack_type is AcknowledgeType.PUT_BACK and not lock.limit.can_put_back
             )
             if ack_type is AcknowledgeType.REJECT:
-                self._report_given_up(lock, "it was rejected")
+                self._report_given_up(lock, "it has no retry left" if lock.error else "it was rejected")
             elif is_spent and lock.is_last:
                 self._report_given_up(lock, "it has no delivery left")
 
