@@ -5,6 +5,7 @@ This runs on a `ViewersThread`, and never on the node's event loop.
 
 import asyncio
 import json
+import re
 from codecs import BOM_UTF8
 from collections import Counter
 from collections.abc import Iterable
@@ -42,6 +43,8 @@ KEPT_S = 10.0
 """How long a parsed schema, or the registry's failure, is remembered. A schema's references can change."""
 
 _JSON = json.JSONEncoder(ensure_ascii=False)
+_ESCAPES = re.compile(rb"\\\\|(?:\\u[0-9a-fA-F]{4})++")
+"""A backslash's own escape, or a run of letters in escapes."""
 
 
 class Decoded(NamedTuple):
@@ -161,7 +164,8 @@ class Decoder:
         try:
             value = schema.decode(framed.payload, as_json=True)
             # Writing JSON anew would change the digits of its numbers.
-            return Decoded(named, schema_type, stored if is_json else self._as_json(value))
+            text = _ESCAPES.sub(self._unescape, stored) if is_json else self._as_json(value)
+            return Decoded(named, schema_type, text)
         except DoesNotFit as error:
             if stored and not is_binary(stored, len(stored)):
                 return Decoded(named, schema_type, stored, misfit=str(error))
@@ -173,6 +177,10 @@ class Decoder:
         """The JSON of the ``"key"`` or the ``"value"``, for a search."""
         decoded = self.decode(record, is_key=part == "key")
         return None if decoded is None else decoded.text
+
+    def _unescape(self, escapes: re.Match[bytes]) -> bytes:
+        """Write a part of a JSON string with only the escapes that it needs."""
+        return self._as_json(json.loads(b'"%s"' % escapes[0]))[1:-1]
 
     def _as_json(self, value: object) -> bytes:
         """Encode a value as JSON, and stop soon after ``MAX_DECODED_BYTES``."""

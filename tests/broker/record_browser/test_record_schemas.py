@@ -114,6 +114,21 @@ async def test_json_stays_as_it_was_stored_and_a_number_that_begins_like_it_stay
         assert len((await browse(node, "find=19.90"))["records"]) == 2
 
 
+@pytest.mark.parametrize(
+    ("stored", "shown"),
+    [
+        (r'"J\u00fcrgen \u6771\u4EAC \ud83d\ude00"', '"Jürgen 東京 😀"'),
+        (r'"\\u00fc \\\u00fc"', r'"\\u00fc \\ü"'),
+        (r'"\u0022\u005c\u000a"', r'"\"\\\n"'),
+    ],
+)
+async def test_json_shows_letters_instead_of_their_escapes(tmp_path, outside, stored, shown):
+    outside.by_path["/schemas/ids/2"] = 200, {"schemaType": "JSON", "schema": "{}"}
+    async with running_node(tmp_path, schema_registry_url=outside.url) as node:
+        await send_values(node.bootstrap_servers, "t", frame(2, f"[1.10,{stored}]".encode()))
+        assert decoded(await browse(node)) == [f"[1.10,{shown}]"]
+
+
 async def test_without_a_working_registry_the_records_stay_as_they_are(tmp_path):
     async with running_node(tmp_path) as node:
         await send_values(node.bootstrap_servers, "t", frame(1, TEA))
