@@ -31,6 +31,8 @@ def holding(kind, name):
     [
         ([DATE, MICROS], MOMENT),
         ([DATE, MICROS], date(2030, 1, 2)),
+        ([DATE, logical("local-timestamp-micros", "long")], datetime(2030, 1, 2)),
+        ([holding(DATE, "A"), holding(logical("local-timestamp-micros", "long"), "B")], {"a": datetime(2030, 1, 2)}),
         (["double", "long"], 3),
         (["double", "long"], 3.0),
         (["float", "double", "long"], 2**40 + 1),
@@ -67,6 +69,8 @@ def test_a_default_stays_in_its_first_branch():
     ("kind", "value", "complaint"),
     [
         (DATE, MOMENT, "time of day"),
+        (DATE, datetime(2030, 1, 2, microsecond=1), "time of day"),
+        (DATE, datetime(2030, 1, 2, tzinfo=UTC), "time zone"),
         (logical("local-timestamp-micros", "long"), MOMENT, "time zone"),
         (logical("time-micros", "long"), time(1, tzinfo=UTC), "time zone"),
         ("double", 2**53 + 1, "would be rounded"),
@@ -86,6 +90,7 @@ def test_avro_refuses_what_its_only_type_would_change(kind, value, complaint):
         (MILLIS, MOMENT, MOMENT.replace(microsecond=0)),
         ("double", 2**60, 2.0**60),
         (DATE, "2030-01-02", date(2030, 1, 2)),
+        (DATE, datetime(2030, 1, 2), date(2030, 1, 2)),
         (DATE, 0, date(1970, 1, 1)),
     ],
 )

@@ -151,7 +151,8 @@ def _furthest(misfits: list[Mismatch]) -> Mismatch:
 def may_round_differently(union: Type) -> bool:
     """Whether it can be worth asking `rounds`. False for most unions, also of records that share a timestamp."""
     names = set(map(logical_type, union.members))
-    if {"time-millis", "time-micros"} <= names:
+    has_rivals = sum(branch.kind != "null" for branch in union.members) > 1
+    if {"time-millis", "time-micros"} <= names or ("date" in names and has_rivals):
         return True
 
     rivals = [branch for branch in union.members if branch.kind in ("record", "map")]
@@ -173,7 +174,8 @@ def _has_rounding_type(types: list[Type]) -> bool:
     found = list(dict.fromkeys(types))
     seen = set(found)
     for type_ in found:
-        if type_.kind == "float" or _is_in_millis(type_) or len(found) > MAX_SEARCHED_TYPES:
+        is_rounding = type_.kind == "float" or _is_in_millis(type_) or logical_type(type_) == "date"
+        if is_rounding or len(found) > MAX_SEARCHED_TYPES:
             return True
         inside = {*type_.members, *(field.type for field in type_.fields.values())} - seen
         seen |= inside
@@ -188,8 +190,8 @@ def _is_in_millis(type_: Type) -> bool:
 def rounds(type_: Type, value: Any, depth: int, budget: Budget) -> bool:
     """Whether a type would round some part of a value, if it takes it. Raises ``LimitExceeded``.
 
-    That is a double in a ``float``, or microseconds in milliseconds. A union prefers a branch that doesn't round. All
-    other losses are refused, so they need no look ahead.
+    That is a double in a ``float``, microseconds in milliseconds, or a midnight in a ``date``. A union prefers a branch
+    that doesn't round. All other losses are refused, so they need no look ahead.
     """
     budget.spend(depth=depth)
     if type_.kind == "union":
@@ -201,6 +203,8 @@ def rounds(type_: Type, value: Any, depth: int, budget: Budget) -> bool:
 
     if isinstance(value, float):
         return type_.kind == "float" and is_rounded(value, "float")
+    if isinstance(value, datetime) and logical_type(type_) == "date":
+        return value.timetz() == time.min
     if isinstance(value, datetime | time):
         return _is_in_millis(type_) and value.microsecond % 1000 != 0
 

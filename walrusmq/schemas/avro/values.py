@@ -1,7 +1,7 @@
 """Checks and converts what a program gives for a type. The generated code calls this for all but the usual values."""
 
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from datetime import datetime, time
 from enum import Enum, auto
 from functools import lru_cache
 from operator import attrgetter, itemgetter
@@ -119,8 +119,9 @@ def checker(type_: Type, form: Form) -> Callable[[Any], Any]:
             return float(value)
         if type(value) not in PLAIN_CLASSES:
             value = _adapted(type_, value if isinstance(value, Enum) else without_objects(value, form))
-        if name == "date" and isinstance(value, datetime):
-            raise Mismatch(f"{value} would lose its time of day: pass its date(), or use a timestamp")
+        if name == "date" and isinstance(value, datetime) and value.timetz() != time.min:
+            lost = "time zone" if value.time() == time.min else "time of day"
+            raise Mismatch(f"{value} would lose its {lost}: pass its date(), or use a timestamp")
         if name and store and stored_class:
             value = logical.from_json(name, value) if is_parsed else value
             value = store(value) if isinstance(value, stored_class) else value
