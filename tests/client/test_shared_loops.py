@@ -45,39 +45,46 @@ def note(consumer, item, seen):
             consumer.accept(record)
 
 
+@pytest.fixture
+def count(request, kind):
+    """A share consumer can't read ahead on Kafka, so each job costs a request there."""
+    is_kafka = request.node.callspec.params["bootstrap"] == "kafka"
+    return COUNT // 10 if is_kafka and kind == "ShareConsumer" else COUNT
+
+
 @pytest.mark.parametrize("deserializer", [None, int])
 @pytest.mark.parametrize(("kind", "loop"), CASES)
-def test_threads_that_share_an_iterator_get_each_record_once(bootstrap, topic, kind, loop, deserializer):
+def test_threads_that_share_an_iterator_get_each_record_once(bootstrap, topic, count, kind, loop, deserializer):
     def work():
         for number, item in enumerate(items):
             if not number:
                 all_have_one.wait(PATIENCE_S)
             note(consumer, item, seen)
 
-    fill(bootstrap, topic)
+    fill(bootstrap, topic, count)
     seen = []
     all_have_one = threading.Barrier(WORKERS)
     options = {"group": topic, "auto_offset_reset": "earliest", "value_deserializer": deserializer}
     with ThreadPoolExecutor() as pool, getattr(blocking, kind)(bootstrap, topic, **options) as consumer:
         items = iter(LOOPS[loop](consumer))
         workers = [pool.submit(work) for _ in range(WORKERS)]
-        eventually(lambda: len(seen) >= COUNT or any(each.done() and each.exception() for each in workers))
+        eventually(lambda: len(seen) >= count or any(each.done() and each.exception() for each in workers))
         if loop != "read":
             consumer.stop_processing()
         assert [each.result(PATIENCE_S) for each in workers] == [None] * WORKERS
 
-    assert sorted(seen) == list(range(COUNT))
-    assert kind == "ShareConsumer" or committed(bootstrap, topic) == COUNT
+    assert sorted(seen) == list(range(count))
+    assert kind == "ShareConsumer" or committed(bootstrap, topic) == count
 
 
 @pytest.mark.parametrize(("kind", "loop"), CASES)
-async def test_tasks_that_share_an_iterator_get_each_record_once(bootstrap, topic, kind, loop):
+async def test_tasks_that_share_an_iterator_get_each_record_once(bootstrap, topic, count, kind, loop):
     async def work():
         async for item in items:
             await asyncio.sleep(0)
             note(consumer, item, seen)
 
-    fill(bootstrap, topic)
+    fill(bootstrap, topic, count)
     seen = []
     make = Consumer if kind == "Consumer" else ShareConsumer
     async with make(bootstrap, topic, group=topic, auto_offset_reset="earliest") as consumer:
@@ -85,12 +92,12 @@ async def test_tasks_that_share_an_iterator_get_each_record_once(bootstrap, topi
         async with asyncio.TaskGroup() as workers:
             for _ in range(WORKERS):
                 workers.create_task(work())
-            await until(lambda: len(seen) >= COUNT)
+            await until(lambda: len(seen) >= count)
             if loop != "read":
                 consumer.stop_processing()
 
-    assert sorted(seen) == list(range(COUNT))
-    assert kind == "ShareConsumer" or committed(bootstrap, topic) == COUNT
+    assert sorted(seen) == list(range(count))
+    assert kind == "ShareConsumer" or committed(bootstrap, topic) == count
 
 
 @pytest.mark.parametrize("loop", ["records", "read"])

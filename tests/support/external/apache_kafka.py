@@ -15,6 +15,7 @@ JAVA_OPTIONS = ("-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 PROPERTIES = """
 log.cleaner.dedupe.buffer.size=4194304
 offsets.topic.num.partitions=3
+transaction.state.log.num.partitions=3
 share.coordinator.state.topic.num.partitions=3
 share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
