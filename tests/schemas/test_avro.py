@@ -280,13 +280,32 @@ def test_whenever_we_say_compatible_the_library_agrees_and_reads_the_data():
     assert min(verdicts.count(True), verdicts.count(False)) > 40
 
 
+def has_an_enum_after_a_string(kind):
+    """In such a union, fastavro takes the enum since 1.17. We keep the string, so that no key changes its partition."""
+    if isinstance(kind, dict):
+        return any(map(has_an_enum_after_a_string, kind.values()))
+    if not isinstance(kind, list):
+        return False
+
+    names = [branch["type"] if isinstance(branch, dict) and "symbols" in branch else branch for branch in kind]
+    later = names[names.index("string") :] if "string" in names else []
+    return "enum" in later or any(map(has_an_enum_after_a_string, kind))
+
+
+def test_a_symbol_stays_in_a_string_that_comes_before_its_enum():
+    colour = {"type": "enum", "name": "Colour", "symbols": ["RED"]}
+    assert parse(["string", colour]).encode("RED") == b"\0\6RED"
+    assert parse(["string", colour]).encode(("Colour", "RED")) == b"\2\0"
+
+
 def test_generated_records_have_fastavros_bytes_and_values():
     for seed in range(400):
         kind, _ = some_pair(seed)
         schema, value, theirs = parse(kind), some_value(random.Random(seed), kind), io.BytesIO()
         fastavro.schemaless_writer(theirs, kind, value)
         data = theirs.getvalue()
-        assert schema.encode(value) == data, seed
+        assert schema.encode(value) == data or has_an_enum_after_a_string(kind), seed
+        assert schema.decode(schema.encode(value)) == schema.decode(data), seed
         assert schema.decode(data) == fastavro.schemaless_reader(io.BytesIO(data), kind), seed
         readable = json.loads(json.dumps(schema.decode(data, as_json=True), allow_nan=False))
         assert schema.decode(schema.encode(readable, as_json=True), as_json=True) == readable, seed

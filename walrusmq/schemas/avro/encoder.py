@@ -1,7 +1,7 @@
 """Generates the functions that turn values into Avro's binary form: the same bytes as fastavro and confluent-kafka.
 
 The generated code writes a value of the usual class to ``out`` at once. It first gives any other value to ``values``,
-which converts or refuses it, or to ``unions``.
+which converts or refuses it, or to ``unions``. Only the choice among a union's branches can differ from theirs.
 """
 
 from collections.abc import Hashable
