@@ -34,10 +34,12 @@ def compiled(function, source):
     if "__class__" in old.co_freevars:
         definition.body += ast.parse("if False: __class__").body
 
-    module = ast.parse(f"class {old.co_qualname.partition('.')[0]}: pass")
-    module.body[0].body = [definition]
-    code = compile(module, old.co_filename, "exec")
-    code = _last_code_in(_last_code_in(code))
+    class_name, is_method, _ = old.co_qualname.partition(".")
+    module = ast.parse(f"class {class_name}: pass")
+    (module.body[0] if is_method else module).body = [definition]
+    code = _last_code_in(compile(module, old.co_filename, "exec"))
+    if is_method:
+        code = _last_code_in(code)
     if definition.type_params:  # the function lies within their scope
         code = _last_code_in(code)
     return code.replace(co_qualname=old.co_qualname)

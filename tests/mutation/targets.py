@@ -41,7 +41,8 @@ def functions_in(module_name, names):
             each = each.func if isinstance(each, functools.cached_property) else each
             each = getattr(each, "__func__", each)  # a class method or a static method
             each = inspect.unwrap(each)  # a context manager or a cached function
-            # The methods that a dataclass generates have no source.
+            # The methods that a dataclass generates have no source, nor has the one for a class's annotations.
             has_source = inspect.isfunction(each) and each.__code__.co_filename == module.__file__
+            has_source = has_source and each.__code__.co_name != "__annotate__"
             if has_source and "<" not in each.__code__.co_qualname:  # a closure is changed with its outer function
                 yield each
