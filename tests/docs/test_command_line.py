@@ -51,4 +51,6 @@ def test_each_command_prints_what_the_page_says(tmp_path: Path) -> None:
                 timeout=LIMIT_S,
                 check=False,
             )
-            assert (command, timeless(done.stdout)) == (command, timeless(printed))
+            # The page's broker has the usual address, which a suggested command leaves out.
+            output = done.stdout.replace(f" -b {broker.bootstrap_servers}`", "`")
+            assert (command, timeless(output)) == (command, timeless(printed))
