@@ -304,7 +304,9 @@ class Producer(Blocking[AsyncProducer]):
 
         future = DeliveryFuture(inbox)
         if not inbox.put(future, topic, partition, record):
+            inbox.has_open_call = True
             self._run(inbox.accept(future, topic, partition, record))
+            inbox.has_open_call = False
         if _exit.has_begun:  # no later exit hook would deliver this record
             _exit.flush()
         return future

@@ -286,6 +286,35 @@ def test_ctrl_c_loses_no_record_whose_enqueue_has_returned(walrus, ctrl_c):
     assert stored == sorted({*stored, *accepted})
 
 
+def test_a_record_whose_enqueue_was_interrupted_doesnt_arrive_after_later_ones(walrus, monkeypatch):
+    def interrupted(begin, context):
+        """Ctrl-C comes when the call has its task, but the client's thread hasn't run that yet."""
+
+        def begin_and_pause():
+            begin()
+            is_busy.set()
+            has_gone_on.wait(0.2)
+
+        monkeypatch.undo()
+        thread._send(begin_and_pause, context)
+        is_busy.wait()
+        raise KeyboardInterrupt
+
+    walrus.create_topic("t", partitions=1)
+    is_busy, has_gone_on = threading.Event(), threading.Event()
+    with blocking.Producer(walrus.bootstrap_servers) as producer:
+        producer.enqueue("t", b"0").result()
+        thread = producer._inbox.thread
+        monkeypatch.setattr(producer._inbox, "put", lambda *_: False)  # as if it were full
+        monkeypatch.setattr(thread, "_send", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            producer.enqueue("t", b"1")
+        producer.enqueue("t", b"2")
+        has_gone_on.set()
+
+    assert numbers_in(walrus) in ([0, 1, 2], [0, 2])
+
+
 @pytest.mark.parametrize("deserializer", [None, int])
 def test_ctrl_c_skips_no_record_of_a_loop(walrus, ctrl_c, deserializer):
     def work():
