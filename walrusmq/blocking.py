@@ -245,6 +245,14 @@ class Producer(Blocking[AsyncProducer]):
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         super()._close(partial(self._cut_off_and, close))
 
+    def _run[R](self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R:
+        try:
+            return super()._run(work, undo)
+        except BaseException:
+            if (inbox := self._inbox) is not None:
+                inbox.may_overtake = True
+            raise
+
     async def _cut_off_and(self, end: Callable[[], Coroutine[Any, Any, None]]) -> None:
         if (inbox := self._inbox) is not None:
             inbox.cut_off()
@@ -304,9 +312,8 @@ class Producer(Blocking[AsyncProducer]):
 
         future = DeliveryFuture(inbox)
         if not inbox.put(future, topic, partition, record):
-            inbox.has_open_call = True
             self._run(inbox.accept(future, topic, partition, record))
-            inbox.has_open_call = False
+            inbox.may_overtake = False
         if _exit.has_begun:  # no later exit hook would deliver this record
             _exit.flush()
         return future

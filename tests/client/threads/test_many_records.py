@@ -286,7 +286,8 @@ def test_ctrl_c_loses_no_record_whose_enqueue_has_returned(walrus, ctrl_c):
     assert stored == sorted({*stored, *accepted})
 
 
-def test_a_record_whose_enqueue_was_interrupted_doesnt_arrive_after_later_ones(walrus, monkeypatch):
+@pytest.mark.parametrize("call", ["enqueue", "send"])
+def test_a_record_whose_call_was_interrupted_doesnt_arrive_after_later_ones(walrus, monkeypatch, call):
     def interrupted(begin, context):
         """Ctrl-C comes when the call has its task, but the client's thread hasn't run that yet."""
 
@@ -308,7 +309,7 @@ def test_a_record_whose_enqueue_was_interrupted_doesnt_arrive_after_later_ones(w
         monkeypatch.setattr(producer._inbox, "put", lambda *_: False)  # as if it were full
         monkeypatch.setattr(thread, "_send", interrupted)
         with pytest.raises(KeyboardInterrupt):
-            producer.enqueue("t", b"1")
+            getattr(producer, call)("t", b"1")
         producer.enqueue("t", b"2")
         has_gone_on.set()
 

@@ -127,8 +127,8 @@ class Inbox:
     def __init__(self, producer: Producer[Any, Any], thread: ClientThread) -> None:
         self.thread = thread
         self.is_closed = False
-        self.has_open_call = False
-        """Whether a call of `accept` may still be under way, as after Ctrl-C. No record may overtake its record."""
+        self.may_overtake = False
+        """Whether a call may still be under way, as after Ctrl-C. The next record then needs a call, to stay behind."""
         self.due_callbacks: list[None] = []
         """One entry for each delivery's callback that hasn't returned. Unlike a number, it needs no lock."""
         self._producer = producer
@@ -150,7 +150,7 @@ class Inbox:
     def put(self, future: DeliveryFuture, topic: str, partition: int | None, record: Prepared) -> bool:
         """Accept a record. Returns False if that needs a call of `accept`."""
         entries = self._entries
-        must_call = self.has_open_call or self._size_bytes >= self._accumulator.allowance_bytes
+        must_call = self.may_overtake or self._size_bytes >= self._accumulator.allowance_bytes
         if must_call or threading.get_ident() == self.thread.ident:
             return False
 
