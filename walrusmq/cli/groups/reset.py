@@ -30,6 +30,7 @@ from walrusmq.client.errors import BrokerError, ConnectError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.servers import Servers
 from walrusmq.findings import wording
+from walrusmq.protocol.topic_partition import by_topic
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
@@ -153,7 +154,7 @@ async def reset(
             raise Failed(f"{name} is a consumer group: choose another name, or delete it")
 
         before = await offsets_of(admin, name, is_shared=is_shared)
-        chosen = _by_topic(named) or _choose_partitions(name, topics, partitions, before)
+        chosen = by_topic(sorted(named)) or _choose_partitions(name, topics, partitions, before)
         places = await Places.find(admin, chosen)
         if isinstance(to, int):
             to = _offset_or_time(places, to)
@@ -222,13 +223,6 @@ def _choose_partitions(name: str, topics: Sequence[str], partitions: Sequence[in
         named.setdefault(found[1], []).extend(map(int, found[2].split(",")))
 
     return {**named, **{text: partitions or None for text in requested if ":" not in text}}
-
-
-def _by_topic(offsets: Offsets) -> dict[str, list[int]]:
-    partitions: dict[str, list[int]] = {}
-    for topic, partition in sorted(offsets):
-        partitions.setdefault(topic, []).append(partition)
-    return partitions
 
 
 async def _targets(places: Places, before: Before, *, to: Moment | None, by: int | None) -> Offsets:
@@ -362,13 +356,13 @@ def _tell_of_skips(name: str, skipped: Offsets, before: Before, *, suggests_skip
 
 
 def _tell_of_undoing(name: str, before: Before, after: Offsets, *, is_live: bool) -> None:
-    """No command takes an offset away, so a partition that had none keeps its new one."""
+    """A reset takes no offset away, so a partition that had none keeps its new one."""
     olds = {where: old for where, new in after.items() if (old := before.get(where)) is not None and old != new}
     if not olds:
         return
 
     options = ["--live"] if is_live else []
-    for topic, partitions in _by_topic(olds).items():
+    for topic, partitions in by_topic(sorted(olds)).items():
         pairs = (f"{partition}={olds[TopicPartition(topic, partition)]}" for partition in partitions)
         for some in batched(pairs, OFFSETS_PER_WORD, strict=False):
             options += "--offsets", f"{topic}:{','.join(some)}"
