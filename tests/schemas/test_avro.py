@@ -280,16 +280,18 @@ def test_whenever_we_say_compatible_the_library_agrees_and_reads_the_data():
     assert min(verdicts.count(True), verdicts.count(False)) > 40
 
 
-def has_an_enum_after_a_string(kind):
-    """In such a union, fastavro takes the enum since 1.17. We keep the string, so that no key changes its partition."""
+def without_symbols_after_strings(kind):
+    """fastavro 1.17 prefers an enum to a string before it. We keep the string, so that no key changes its partition."""
     if isinstance(kind, dict):
-        return any(map(has_an_enum_after_a_string, kind.values()))
+        return {key: without_symbols_after_strings(value) for key, value in kind.items()}
     if not isinstance(kind, list):
-        return False
+        return kind
 
-    names = [branch["type"] if isinstance(branch, dict) and "symbols" in branch else branch for branch in kind]
-    later = names[names.index("string") :] if "string" in names else []
-    return "enum" in later or any(map(has_an_enum_after_a_string, kind))
+    branches = []
+    for branch in map(without_symbols_after_strings, kind):
+        is_hidden = "string" in branches and isinstance(branch, dict) and "symbols" in branch
+        branches.append(branch | {"symbols": ["UNUSED"], "default": "UNUSED"} if is_hidden else branch)
+    return branches
 
 
 def test_a_symbol_stays_in_a_string_that_comes_before_its_enum():
@@ -302,10 +304,9 @@ def test_generated_records_have_fastavros_bytes_and_values():
     for seed in range(400):
         kind, _ = some_pair(seed)
         schema, value, theirs = parse(kind), some_value(random.Random(seed), kind), io.BytesIO()
-        fastavro.schemaless_writer(theirs, kind, value)
+        fastavro.schemaless_writer(theirs, without_symbols_after_strings(kind), value)
         data = theirs.getvalue()
-        assert schema.encode(value) == data or has_an_enum_after_a_string(kind), seed
-        assert schema.decode(schema.encode(value)) == schema.decode(data), seed
+        assert schema.encode(value) == data, seed
         assert schema.decode(data) == fastavro.schemaless_reader(io.BytesIO(data), kind), seed
         readable = json.loads(json.dumps(schema.decode(data, as_json=True), allow_nan=False))
         assert schema.decode(schema.encode(readable, as_json=True), as_json=True) == readable, seed
