@@ -296,6 +296,11 @@ async def answers_to_a_handler(broker: KafkaBroker, topic: str, group: str) -> l
     """What the calls of ``message.consumer`` return or raise."""
     where, foreign = aiokafka.TopicPartition(topic, 0), aiokafka.TopicPartition(topic, 9)
     answers, done = [], asyncio.Event()
+
+    async def list_topics(consumer) -> set[str]:
+        """Only our clients list the dead letters of queues, which other tests may have left on the broker."""
+        return {name for name in await consumer.topics() if not name.startswith("dlq.share.")}
+
     calls = [
         lambda consumer: consumer.position(where),
         lambda consumer: (consumer.highwater(where), consumer.last_stable_offset(where)),
@@ -315,7 +320,7 @@ async def answers_to_a_handler(broker: KafkaBroker, topic: str, group: str) -> l
         lambda consumer: consumer.seek_to_committed(),
         lambda consumer: consumer.getone(),
         lambda consumer: (consumer.assignment(), consumer.subscription(), consumer.partitions_for_topic(topic)),
-        lambda consumer: consumer.topics(),
+        list_topics,
     ]
 
     @broker.subscriber(topic, group_id=group, auto_offset_reset="earliest", ack_policy=AckPolicy.MANUAL)

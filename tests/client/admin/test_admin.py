@@ -1,6 +1,5 @@
-import asyncio
-
 import pytest
+from support.clients.own import delete
 
 from walrusmq.client import Admin, BrokerError, Producer, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
@@ -15,10 +14,7 @@ async def test_a_topic_is_created_extended_and_deleted(bootstrap: str, topic: st
         await admin.add_partitions(topic, 3)
         (described,) = await admin.describe_topics(topic)
         assert [each.partition for each in described.partitions] == [0, 1, 2]
-        await admin.delete_topic(topic)
-        async with asyncio.timeout(10):
-            while topic in await admin.list_topics():  # noqa: ASYNC110
-                await asyncio.sleep(0.01)  # Kafka answers before its nodes know
+        await delete(admin, topic)
         with pytest.raises(BrokerError, match=f"topic {topic}: UNKNOWN_TOPIC_OR_PARTITION"):
             await admin.describe_topics(topic)
 

@@ -7,6 +7,7 @@ import sys
 import time
 
 import pytest
+from support.clients.own import delete
 from support.timing.cancelling import cancelled_at
 from support.waiting import until
 
@@ -225,7 +226,7 @@ async def test_offsets_of_a_deleted_topic_never_reach_the_new_one(bootstrap, top
     async with member(bootstrap, topic) as consumer, Admin(bootstrap) as admin:
         await consumer.getone()
         record = await consumer.getone()
-        await admin.delete_topic(topic)
+        await delete(admin, topic)
         await fill_one_by_one(bootstrap, topic, mark=b"new")
         if explicit == "late":
             record = [await consumer.getone() for _ in range(3)][-1]

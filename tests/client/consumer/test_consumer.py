@@ -4,7 +4,7 @@ from pathlib import Path
 
 import confluent_kafka
 import pytest
-from support.clients.own import fill
+from support.clients.own import delete, fill
 from support.processes.broker_process import BrokerProcess
 
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, Unreadable
@@ -148,7 +148,7 @@ async def test_a_recreated_topic_is_read_from_the_start(bootstrap: str, topic: s
     async with Consumer(bootstrap, topic) as consumer, Admin(bootstrap) as admin:
         assert [(await consumer.getone()).offset for _ in range(5)] == [0, 1, 2, 3, 4]
         consumer.pause()
-        await admin.delete_topic(topic)
+        await delete(admin, topic)
         await fill_dated(bootstrap, topic, 10)
         consumer.resume()
         assert (await consumer.getone()).offset == 0

@@ -6,6 +6,7 @@ import socket
 
 import pytest
 from freezegun import freeze_time
+from support.clients.own import delete
 from support.external.foreign_broker import foreign_broker
 from support.waiting import PATIENCE_S, until
 
@@ -103,7 +104,7 @@ async def test_a_batch_that_may_be_in_the_new_topic_is_sent_again_unchanged(brok
 async def test_a_send_creates_a_deleted_topic_again(bootstrap, topic):
     async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
         await producer.send(topic, b"old")
-        await admin.delete_topic(topic)
+        await delete(admin, topic)
         assert (await producer.send(topic, b"new")).offset == 0
 
 
