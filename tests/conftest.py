@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
 from support import seeds
 from support.background_errors import no_background_errors  # noqa: F401 (a fixture for all tests)
+from support.early_failures import pytest_offer_early_failures, pytest_sessionstart  # noqa: F401 (hooks)
 from support.hangs import (  # noqa: F401 (hooks)
     pytest_exception_interact,
     pytest_keep_stderr,
