@@ -56,6 +56,9 @@ class Workers:
         for topic in (name, f"{name}-out"):
             admin.create_topic(topic, partitions=PARTITIONS)
 
+        # Without offsets, librdkafka may jump to the start half a second after a rebalance: see compatibility.md.
+        admin.reset_group(name, "earliest", name)
+
     def start(self, member: str, command: list[str], kind: str) -> None:
         with (self._folder / "handled").open("ab") as out, (self._folder / "errors").open("ab") as errors:
             words = [*command, self.bootstrap, self.name, self.name, member, *kind.split()]
