@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.client import Admin, Consumer, Producer, Record
 
@@ -50,6 +50,6 @@ async def read_values(bootstrap: str, topic: str, at_least: int = 0, **settings:
 async def delete(admin: Admin, topic: str) -> None:
     """Return once the topic is gone. Kafka answers before its brokers know, and they take records until then."""
     await admin.delete_topic(topic)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(10):
         while topic in await admin.list_topics():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
