@@ -1,11 +1,7 @@
 """``.ci/soak`` and ``.ci/run --strict`` can't pass by skipping."""
 
-import os
-import subprocess
-import sys
-
 import pytest
-from support.processes.pages import ROOT
+from support.processes.pytest_runs import run_with_plugin
 from support.skips import list_skipped
 
 TESTS = """
@@ -29,12 +25,6 @@ def test_that_makes_no_sense():
 """
 
 
-def run_pytest(folder, *options, **variables):
-    command = [sys.executable, "-m", "pytest", "-q", "-ra", "--color=no", "-p", "support.skips", *options]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
-    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
-
-
 @pytest.mark.parametrize(
     ("options", "exit_code", "summary"),
     [([], 0, "5 skipped"), (["--fail-on-skip", "--continue-on-collection-errors"], 1, "1 failed, 1 skipped, 3 errors")],
@@ -43,7 +33,7 @@ def test_a_test_that_the_machine_cannot_run_fails_only_on_request(tmp_path, opti
     (tmp_path / "test_needs.py").write_text(TESTS)
     (tmp_path / "test_whole_file.py").write_text("import pytest; pytest.importorskip('no_such_package')")
 
-    done = run_pytest(tmp_path, *options)
+    done = run_with_plugin("support.skips", tmp_path, *options)
 
     assert done.returncode == exit_code, done.stdout + done.stderr
     assert summary in done.stdout
@@ -54,7 +44,7 @@ def test_the_ledger_lists_the_tests_that_no_run_has_covered(tmp_path, capsys):
     ledger = str(tmp_path / "ledger")
     for tests in TESTS, "def test_with_a_mark(): ...":
         (tmp_path / "test_needs.py").write_text(tests)
-        run_pytest(tmp_path, TEST_LEDGER=ledger)
+        run_with_plugin("support.skips", tmp_path, TEST_LEDGER=ledger)
 
     assert (list_skipped(ledger), list_skipped(ledger, "--strict")) == (0, 1)
     listed = capsys.readouterr().out
