@@ -135,3 +135,14 @@ def test_a_stop_ends_a_queues_loop_whether_it_works_or_waits(walrus, is_batch):
         assert list(jobs()) == []
 
     assert values == [b"a", "end", b"b", "end"]
+
+
+@pytest.mark.medium
+def test_a_stop_before_a_blocking_consumer_starts_ends_its_first_loop(walrus):
+    send_each(walrus, "t", "a")
+    consumer = blocking.Consumer(walrus.bootstrap_servers, "t", auto_offset_reset="earliest")
+    consumer.stop_processing()
+
+    with consumer:
+        assert next(iter(consumer), None) is None
+        assert next(iter(consumer)).value == b"a"

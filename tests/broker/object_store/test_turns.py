@@ -13,6 +13,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.object_store.bucket import Refused
+from walrusmq.broker.object_store.turns import KEPT_TURNS
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.stamps import stamp
 
@@ -49,6 +50,25 @@ async def test_the_one_that_finds_the_others_turn_takes_a_folder_of_its_own(tmp_
             await until(lambda: clone.metrics.store_deleted_objects)
         assert original.image.store.folder == folder
         assert await consume(original, 20) == VALUES * 2
+
+
+async def test_a_turn_that_a_clone_has_deleted_as_old_does_not_count_as_won(tmp_path):
+    class Overtaken(MemoryBucket):
+        is_cloned = False
+
+        async def create(self, key, data):
+            turns, _, number = key.rpartition("/")
+            if self.is_cloned and number.isdigit():
+                self.is_cloned = False
+                for later in range(1, KEPT_TURNS + 1):
+                    self.objects[f"{turns}/{int(number) + later:012}"] = b"the clone"
+            return await super().create(key, data)
+
+    async with running_node(tmp_path, **in_memory(bucket := Overtaken())) as node:
+        claim = node.object_store.claim
+        folder = await claim.folder()
+        bucket.is_cloned = True
+        assert await claim.confirm(node.image.applied_index) != folder
 
 
 async def test_the_nodes_of_one_cluster_take_turns_without_alarm(tmp_path):

@@ -1,16 +1,18 @@
-"""If the metadata is older than the segment files, the node records the difference at startup."""
+"""If the metadata and the segment files differ in age, the node records the difference at startup."""
 
-import asyncio
 import shutil
 from pathlib import Path
 
 import pytest
 from support.metadata.image_check import check_image
 from support.nodes.embedded import Wire, create_topic, running_node
-from support.wire.producing import put
-from support.wire.reading import read_compacted
+from support.waiting import until
+from support.wire.producing import put, put_batch
+from support.wire.reading import listed, read_compacted
 
+from walrusmq.broker.handlers.list_offsets import MAX_TIMESTAMP
 from walrusmq.broker.node import Node
+from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -51,22 +53,29 @@ async def test_segments_missing_from_the_metadata_are_recovered(
     assert "the metadata was older than the files of t-0: recorded the segments found on disk (3)" in caplog.text
 
 
-async def test_a_compaction_missing_from_the_metadata_is_recovered(virtual_time, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("older_part", "values", "newest_offset"),
+    [("metadata", [b"2", b"open"], 2), ("topics", [b"0", b"1", b"2", b"open"], 0)],
+)
+async def test_the_files_count_if_only_they_or_only_the_metadata_have_a_compaction(
+    virtual_time, tmp_path: Path, older_part: str, values: list[bytes], newest_offset: int
+) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
 
     async with running_node(data) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", cleanup_policy="compact")
-        for number in range(3):
-            await put(wire, b"%d" % number, key=b"k")
+        for value, timestamp in [(b"0", 4000), (b"1", 2000), (b"2", 3000)]:
+            await put_batch(wire, encode_batch([Record(0, timestamp, b"k", value, ())]))
         await roll(node)
-        await put(wire, b"open", key=b"k")
-    shutil.copytree(data / "metadata", older)
+        await put_batch(wire, encode_batch([Record(0, 1000, b"k", b"open", ())]))
+
+    shutil.copytree(data / older_part, older)
     async with running_node(data, **COMPACTING) as node:
-        async with asyncio.timeout(15):
-            while not node.metrics.compactions:  # noqa: ASYNC110
-                await asyncio.sleep(0.005)
-    shutil.rmtree(data / "metadata")
-    older.rename(data / "metadata")
+        await until(lambda: node.metrics.compactions)
+    shutil.rmtree(data / older_part)
+    older.rename(data / older_part)
+
     async with running_node(data) as node, await Wire.to(node) as wire:
-        assert [record.value for record in await read_compacted(wire, "t")] == [b"2", b"open"]
+        assert [record.value for record in await read_compacted(wire, "t")] == values
+        assert await listed(wire, MAX_TIMESTAMP) == (0, newest_offset)
         assert node.image.topics_by_name["t"].partitions[0].sealed[0].generation > 0

@@ -8,6 +8,7 @@ import pytest
 from support.nodes.embedded import Wire, fetch
 from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.waiting import until
+from support.wire.reading import listed
 
 from walrusmq.broker.handlers.list_offsets import EARLIEST, LATEST, MAX_TIMESTAMP
 from walrusmq.broker.metadata.commands import RolloverSegment
@@ -15,15 +16,7 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.segments.rollover_reason import RolloverReason
-
-
-async def listed(wire: Wire, timestamp: int) -> tuple[int, int]:
-    """The error code and the offset."""
-    topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])
-    (part,) = (await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[topic]), 7)).topics[0].partitions
-    return part.error_code, part.offset
 
 
 async def fetch_error(wire: Wire, offset: int) -> int:

@@ -9,7 +9,7 @@ from support.processes.copying import commit, committed, delete_records
 from support.processes.following import Copier, hurry
 from support.waiting import eventually
 
-from walrusmq.blocking import Admin
+from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
 from walrusmq.cli.copy import journal
 from walrusmq.cli.copy.sides import Side
@@ -185,6 +185,20 @@ def test_deleting_is_advised_only_once_each_record_was_found_on_the_source(sourc
     with Admin(target.address) as admin:
         admin.delete_topic("t")
     assert (copier("t", "--promote")[0], target.values()) == (0, [*"abc"])
+
+
+def test_deleting_is_not_advised_if_the_source_lacks_a_whole_partition(source, target, copier):
+    source.send("ab")
+    source.back_up()
+    with Admin(source.address) as admin, Producer(source.address) as producer:
+        admin.add_partitions("t", 2)
+        producer.send("t", "c", partition=1)
+    assert copier("t")[0] == 0
+    source.lose_tail()
+
+    code, said = copier("t", "--verify")
+    assert (code, MAY_DELETE in said, "so keep it" in said) == (1, False, True), said
+    assert target.values() == [*"abc"]
 
 
 def test_a_mirror_whose_source_is_empty_is_a_difference_until_its_failover(source, target, copier):

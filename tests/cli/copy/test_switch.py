@@ -120,6 +120,21 @@ def test_groups_move_one_at_a_time_and_are_then_left_alone(source, target, copie
     assert committed(target.bootstrap_servers, "first") == 1
 
 
+def test_a_group_is_not_ready_while_a_transaction_is_about_to_commit_for_it(source, target, copier):
+    send(source, "abc")
+    commit(source.bootstrap_servers, "g", "t", 1)
+
+    with Producer(source.bootstrap_servers, transactional_id="worker") as producer, producer.transaction():
+        producer.send_offsets_to_transaction({WHERE: 2}, "g")
+        code, said = copier("t")
+        assert (code, "an open transaction is about to commit for it" in said) == (1, True), said
+        assert not copier.check("-g", "g")["is_ready"]
+
+    eventually(lambda: committed(source.bootstrap_servers, "g") == 2)
+    assert (copier("t")[0], unread(target, "g")) == (0, "c")
+    assert copier.check("-g", "g")["is_ready"]
+
+
 def test_a_commits_text_is_kept_and_a_share_group_goes_on_with_its_unfinished_jobs(source, target, copier):
     async def commits(broker, new=None):
         async with Side("", "", Servers(broker.bootstrap_servers)) as side:

@@ -7,6 +7,7 @@ from support.nodes.embedded import Wire, fetch
 from support.waiting import PATIENCE_S
 
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Record, decode_batches
 from walrusmq.runtime.system import native
 
@@ -79,3 +80,10 @@ async def read_compacted(
         ]
         assert batches[-1].header.last_offset >= offset, "what comes lies before what was asked for"
         offset = batches[-1].header.last_offset + 1
+
+
+async def listed(wire: Wire, timestamp: int) -> tuple[int, int]:
+    """The error code and the offset that ListOffsets gives for t-0."""
+    topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])
+    (part,) = (await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[topic]), 7)).topics[0].partitions
+    return part.error_code, part.offset
