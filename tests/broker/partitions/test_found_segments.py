@@ -55,7 +55,7 @@ async def test_segments_missing_from_the_metadata_are_recovered(
 
 @pytest.mark.parametrize(
     ("older_part", "values", "newest_offset"),
-    [("metadata", [b"2", b"open"], 2), ("topics", [b"0", b"1", b"2", b"open"], 0)],
+    [("metadata", [b"2", b"open"], 3), ("topics", [b"0", b"1", b"2", b"open"], 0)],
 )
 async def test_the_files_count_if_only_they_or_only_the_metadata_have_a_compaction(
     virtual_time, tmp_path: Path, older_part: str, values: list[bytes], newest_offset: int
@@ -67,7 +67,7 @@ async def test_the_files_count_if_only_they_or_only_the_metadata_have_a_compacti
         for value, timestamp in [(b"0", 4000), (b"1", 2000), (b"2", 3000)]:
             await put_batch(wire, encode_batch([Record(0, timestamp, b"k", value, ())]))
         await roll(node)
-        await put_batch(wire, encode_batch([Record(0, 1000, b"k", b"open", ())]))
+        await put_batch(wire, encode_batch([Record(0, 3500, b"k", b"open", ())]))
 
     shutil.copytree(data / older_part, older)
     async with running_node(data, **COMPACTING) as node:
