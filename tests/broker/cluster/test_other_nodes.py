@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.wire.reading import ask_offset
 
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.commands import CommandListener, CreateTopic, EndSession, NewPartition, RegisterNode
@@ -15,7 +16,6 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 
@@ -106,10 +106,7 @@ async def test_an_unknown_partition_gets_no_leader_hint(tmp_path: Path) -> None:
 async def test_only_the_leader_answers_list_offsets(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await with_another(node)
-        partition = ListOffsetsPartition(partition_index=0, timestamp=-1)
-        topic = ListOffsetsTopic(name="theirs", partitions=[partition])
-        answer = await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[topic]), 7)
-        assert answer.topics[0].partitions[0].error_code == NOT_LED
+        assert (await ask_offset(wire, -1, "theirs")).error_code == NOT_LED
 
 
 async def test_metadata_names_every_live_node_and_each_partitions_leader(tmp_path: Path) -> None:

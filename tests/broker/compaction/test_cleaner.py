@@ -20,14 +20,13 @@ from support.timing.clocks import MovedClock
 from support.timing.counted_work import CountedFiles, counted
 from support.waiting import PATIENCE_S, until
 from support.wire.producing import put, put_batch
-from support.wire.reading import only_partition, read_compacted
+from support.wire.reading import ask_offset, read_compacted
 
 from walrusmq.broker.compaction import compaction_rounds
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
 from walrusmq.metrics.catalogue import COMPACTION_FAILURES, COMPACTIONS
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -105,8 +104,7 @@ async def becomes(wire: Wire, expected: list[tuple[int, str, str | None]]) -> No
 
 async def offset_at(wire: Wire, timestamp: int) -> tuple[int, int]:
     """(offset, timestamp) that ListOffsets finds."""
-    topics = [ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])]
-    part = only_partition(await wire.ask(ListOffsetsRequest(replica_id=-1, topics=topics), 7))
+    part = await ask_offset(wire, timestamp)
     return part.offset, part.timestamp
 
 

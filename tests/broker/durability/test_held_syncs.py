@@ -12,12 +12,11 @@ from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
 from support.wire.producing import put
-from support.wire.reading import found_in, only_partition, read_all
+from support.wire.reading import ask_offset, found_in, only_partition, read_all
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Producer
@@ -42,8 +41,7 @@ async def node_on_a_disk(
 
 async def latest(wire: Wire, topic: str = "t") -> int:
     """The latest offset, where a new consumer would start."""
-    wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
-    offset: int = only_partition(await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]), 7)).offset
+    offset: int = (await ask_offset(wire, LATEST, topic)).offset
     return offset
 
 

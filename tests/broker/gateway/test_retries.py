@@ -8,6 +8,7 @@ from support.nodes.embedded import Wire, create_topic, fetch, running_node
 from support.nodes.embedded_clusters import known_to_all, leading, put, roll, three_nodes
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
+from support.wire.reading import ask_offset
 
 from walrusmq.broker.forwarding import admin_forwarder
 from walrusmq.broker.gateway import by_partition
@@ -112,9 +113,7 @@ def move(nodes, topic, response=None):
 
 async def end_offset(wire, topic, index=0):
     """The end of a partition, or the error."""
-    wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(partition_index=index, timestamp=-1)])
-    response = await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]), 7)
-    (result,) = response.topics[0].partitions
+    result = await ask_offset(wire, -1, topic, index)
     return ErrorCode(result.error_code).name if result.error_code else result.offset
 
 

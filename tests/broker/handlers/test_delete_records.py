@@ -10,6 +10,7 @@ from support.disks.crash_disk import CrashDisk
 from support.metadata.handler_fakes import FakeNode, FakePartition, answer
 from support.nodes.embedded import Wire, create_topic, fetch, running_node
 from support.wire.producing import put_zeros
+from support.wire.reading import listed
 
 from walrusmq.broker.handlers.delete_records import delete_records
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition
@@ -22,7 +23,6 @@ from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsRequest,
     DeleteRecordsTopic,
 )
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.segments.rollover_reason import RolloverReason
 
 RECORDS = 10
@@ -50,13 +50,6 @@ async def found(wire: Wire, offset: int) -> tuple[int, int, bool]:
     """Fetch at an offset. Return the error code, the log start offset and whether there were records."""
     read = (await wire.ask(fetch("t", offset), 11)).responses[0].partitions[0]
     return read.error_code, read.log_start_offset, bool(read.records)
-
-
-async def offset_at(wire: Wire, timestamp: int) -> tuple[int, int]:
-    """The error, and the offset that ListOffsets finds for a timestamp."""
-    wanted = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])
-    answered = (await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]), 7)).topics[0].partitions[0]
-    return answered.error_code, answered.offset
 
 
 @asynccontextmanager
@@ -89,10 +82,10 @@ async def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_
         if is_sealed:
             await node.rollovers.begin(node.led.by_name["t"][0], RolloverReason.MANUAL)
         for timestamp in (0, MAX_TIMESTAMP):
-            assert await offset_at(wire, timestamp) == (ErrorCode.NONE, -1)
+            assert await listed(wire, timestamp) == (ErrorCode.NONE, -1)
         await put_zeros(wire, 1, size=1)
         for timestamp in (0, MAX_TIMESTAMP):
-            assert await offset_at(wire, timestamp) == (ErrorCode.NONE, RECORDS)
+            assert await listed(wire, timestamp) == (ErrorCode.NONE, RECORDS)
 
 
 async def test_an_offset_below_the_start_changes_nothing(tmp_path: Path) -> None:

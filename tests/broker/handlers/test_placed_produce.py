@@ -11,14 +11,13 @@ from support.nodes.sharing import sharing_node
 from support.waiting import until
 from support.wire.placing import TIME_MS, placed
 from support.wire.producing import put, put_batch, try_put_batch
-from support.wire.reading import only_partition
+from support.wire.reading import ask_offset, only_partition
 from support.wire.wire_sharer import ACCEPT, RELEASE, Sharer
 
 from walrusmq import Acl
 from walrusmq.broker.node import Node
 from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer, Record, decode_batches, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import HEADER_BYTES, PLACED, seal_checksum
@@ -150,8 +149,7 @@ async def test_a_lookup_by_time_finds_the_record_after_a_gap(wire: Wire) -> None
         await put_batch(wire, batch)
 
     for timestamp, offset in ((0, 3), (TIME_MS + 4, 510), (TIME_MS + 511, 590), (TIME_MS + 591, -1), (-3, 590)):
-        wanted = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])
-        assert only_partition(await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]), 7)).offset == offset
+        assert (await ask_offset(wire, timestamp)).offset == offset
 
 
 async def test_billions_of_offsets_are_skipped_through_a_gateway_while_segments_rotate(tmp_path: Path) -> None:

@@ -15,10 +15,9 @@ from support.timing.clocks import MovedClock
 from support.waiting import until
 from support.wire.placing import TIME_MS, placed
 from support.wire.producing import put_batch
-from support.wire.reading import only_partition, read_compacted
+from support.wire.reading import ask_offset, read_compacted
 
 from walrusmq.broker.node import Node
-from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.segments.sealed import merging
 
@@ -62,10 +61,8 @@ async def offsets_on(node: Node, start: int = 0) -> list[int]:
 
 async def found_by_time(node: Node, offset: int) -> int:
     """The first record that is dated no earlier than one at this offset would be."""
-    wanted = ListOffsetsPartition(partition_index=0, timestamp=TIME_MS + offset)
-    request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name="t", partitions=[wanted])])
     async with await Wire.to(node) as wire:
-        found = only_partition(await wire.ask(request, 7))
+        found = await ask_offset(wire, TIME_MS + offset)
 
     assert not found.error_code
     return found.offset

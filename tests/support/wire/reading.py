@@ -82,8 +82,14 @@ async def read_compacted(
         offset = batches[-1].header.last_offset + 1
 
 
+async def ask_offset(wire: Wire, timestamp: int, topic: str = "t", partition: int = 0) -> Any:
+    """What ListOffsets answers for one partition."""
+    partitions = [ListOffsetsPartition(partition_index=partition, timestamp=timestamp)]
+    request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=partitions)])
+    return only_partition(await wire.ask(request, 7))
+
+
 async def listed(wire: Wire, timestamp: int) -> tuple[int, int]:
     """The error code and the offset that ListOffsets gives for t-0."""
-    topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])
-    (part,) = (await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[topic]), 7)).topics[0].partitions
+    part = await ask_offset(wire, timestamp)
     return part.error_code, part.offset
